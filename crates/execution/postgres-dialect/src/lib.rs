@@ -1,7 +1,7 @@
 //! PostgreSQL's SQL: the names and types in a statement, its translation, and the catalog.
 //!
 //! [`parse`] reads statements, and [`analyze()`] resolves a query into a typed [`tree`]. A small
-//! query runs in [`local`]. [`translate()`] turns any other into Breccia's SQL.
+//! query runs in [`local`]. [`translate()`] turns any other into a plan for the engine.
 //!
 //! This crate is internal to Breccia. Its items can change in any release, unless a supported crate
 //! re-exports them. See "API stability" in `docs/rust.md`.

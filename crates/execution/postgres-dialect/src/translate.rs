@@ -1,10 +1,11 @@
-//! Translates a query over user tables into Breccia's SQL.
+//! Translates a query over user tables into the engine's relational [`algebra`].
 //!
 //! The engine's own operators are used only where they agree with PostgreSQL's and cannot fail
-//! (`native`). Every other expression becomes a [`Program`], which the text calls as a function.
+//! (`native`). Every other expression becomes a [`Program`], which the plan calls as a function.
 //! Parameters and other constants are evaluated first (`fold`), so that the engine can derive key
 //! ranges and choose indexes.
 
+pub mod algebra;
 mod fold;
 mod form;
 mod literal;
@@ -53,22 +54,22 @@ pub const DOCUMENT: &str = "pg_document";
 /// The column that holds a row's whole value.
 const VALUE: &str = "_value";
 
-/// One execution of a query, in Breccia's SQL.
+/// One execution of a query, as the engine runs it.
 #[derive(Debug, Clone)]
 pub struct Translation {
-    /// The text of the query.
-    pub sql: Arc<str>,
-    /// The functions that `sql` calls, which hold its long constants and its constant rows.
+    /// The operators.
+    pub plan: algebra::Plan,
+    /// The numbers of the `with` queries that must run only once for all their readers.
+    pub stored: HashSet<u32>,
+    /// The functions that `plan` calls, which hold its long constants and its constant rows.
     pub programs: Arc<[Arc<Program>]>,
-    /// The tables that `sql` reads. With other column types, the same text has another meaning.
+    /// The tables that `plan` reads. With other column types, the same plan has another meaning.
     pub tables: Vec<Arc<UserTable>>,
-    /// The types of the columns that `sql` returns. Any further column is not an output.
+    /// The types of the columns that `plan` returns. Any further column is not an output.
     pub types: Arc<[Type]>,
     /// The ids of the tables whose rows the query locks. `types` then ends with `_key` and `_value`
     /// for each, which the reader must remove.
     pub locked_tables: Vec<u32>,
-    /// Pairs of a table's alias in `sql` and its alias in the client's query, for plans.
-    pub aliases: Vec<(String, String)>,
 }
 
 /// The state of one translation.
@@ -77,21 +78,21 @@ struct Translator<'a> {
     /// The columns that any expression reads.
     used: HashSet<ColumnId>,
     /// The way to read each column in the `select` that is being built.
-    bindings: HashMap<ColumnId, block::Sql>,
-    /// The stored column behind each call that pads a `character(n)`, by the text of the call.
-    unpadded: HashMap<String, block::Sql>,
+    bindings: HashMap<ColumnId, block::Typed>,
+    /// The stored column behind each call that pads a `character(n)`, by the call.
+    unpadded: HashMap<algebra::Term, block::Typed>,
     ctes: HashMap<CteId, sets::NamedRows>,
     programs: Vec<program::Definition>,
-    aliases: Vec<(String, String)>,
+    stored: HashSet<u32>,
     /// The number of names and columns that have been generated.
     generated: u32,
-    /// The number of limits and windows so far, whose results can depend on the order of arrival.
-    arbitrary_choices: usize,
-    /// The `with` queries that have been read so far, and the number of further reads of them.
-    read_ctes: HashSet<CteId>,
-    repeated_reads: usize,
-    /// The length of a list in the text. A longer one travels in a program.
-    list_bytes_max: usize,
+    /// The number of reasons so far to run the enclosing `with` queries only once: results that can
+    /// differ between runs, and repeated reads, which would double the plan at each step of a chain.
+    reasons_to_store: usize,
+    /// The number of recursive queries around the current place.
+    recursions: usize,
+    /// The weight of a list in the plan. A longer one travels in a program.
+    list_weight_max: usize,
 }
 
 /// Translates a query for one execution with these parameters.
@@ -106,10 +107,10 @@ pub fn translate(
     let mut query = analyzed.executed().into_owned();
     fold::Folder { parameters, scope }.query(&mut query)?;
     volatile::tie_calls_to_rows(&mut query)?;
-    let attempt = |list_bytes_max| translate_folded(analyzed, &query, scope, list_bytes_max);
-    attempt(native::LIST_BYTES_MAX).or_else(|error| match error.state() {
-        // Lists that fit the text one by one may not fit it together.
-        SqlState::STATEMENT_TOO_COMPLEX => attempt(native::SHORT_LIST_BYTES_MAX),
+    let attempt = |list_weight_max| translate_folded(analyzed, &query, scope, list_weight_max);
+    attempt(native::LIST_WEIGHT_MAX).or_else(|error| match error.state() {
+        // Lists that fit the plan one by one may not fit it together.
+        SqlState::STATEMENT_TOO_COMPLEX => attempt(native::SHORT_LIST_WEIGHT_MAX),
         _ => Err(error),
     })
 }
@@ -118,7 +119,7 @@ fn translate_folded(
     analyzed: &Analyzed,
     query: &Query,
     scope: &Scope<'_>,
-    list_bytes_max: usize,
+    list_weight_max: usize,
 ) -> Result<Translation> {
     let mut used = HashSet::new();
     query.walk(&mut |expr| {
@@ -133,19 +134,18 @@ fn translate_folded(
         unpadded: HashMap::new(),
         ctes: HashMap::new(),
         programs: Vec::new(),
-        aliases: Vec::new(),
+        stored: HashSet::new(),
         generated: 0,
-        arbitrary_choices: 0,
-        read_ctes: HashSet::new(),
-        repeated_reads: 0,
-        list_bytes_max,
+        reasons_to_store: 0,
+        recursions: 0,
+        list_weight_max,
     };
     Ok(Translation {
-        sql: translator.statement(query)?.into(),
+        plan: translator.statement(query)?,
+        stored: translator.stored,
         programs: Program::all(translator.programs, scope.context).map(Arc::new).collect(),
         tables: analyzed.tables.clone(),
         types: query.outputs.iter().map(|output| output.ty).collect(),
         locked_tables: analyzed.locked_tables(),
-        aliases: translator.aliases,
     })
 }

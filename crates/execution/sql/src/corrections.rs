@@ -22,6 +22,7 @@ pub(crate) mod truncate;
 pub(crate) mod tuples;
 pub(crate) mod type_names;
 pub(crate) mod typing;
+pub(crate) mod unordered;
 pub(crate) mod using;
 pub(crate) mod volatile;
 pub(crate) mod windows;

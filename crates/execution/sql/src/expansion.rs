@@ -40,6 +40,11 @@ pub(crate) fn admit(plan: &LogicalPlan) -> Result<()> {
     Ok(())
 }
 
+/// Rejects a part of a plan that is too large by itself.
+pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
+    Size::of(plan).map(drop)
+}
+
 /// Returns rules that stop for a canceled query, and that cannot make a plan grow without bound.
 pub(crate) fn bounded_rules(rules: Vec<LogicalRule>) -> Vec<LogicalRule> {
     let bounded = rules.into_iter().map(|rule| -> LogicalRule {

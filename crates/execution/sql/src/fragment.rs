@@ -29,8 +29,8 @@ use thiserror::Error;
 use crate::cut::StagePlan;
 use crate::limits::{FRAGMENT_BYTES_MAX, FRAGMENT_DEPTH_MAX, FRAGMENT_NODES_MAX, PLAN_BYTES};
 use crate::memory::{Account, Charge, scratch};
-use crate::nesting::on_large_stack;
 use crate::sizes::transfer::Wrapper;
+use crate::stack::on_large_stack;
 
 const VERSION: u8 = 1;
 /// The memory of one part of an expression, without its constant.

@@ -67,6 +67,7 @@ mod sieve;
 mod sizes;
 mod spill;
 mod split;
+mod stack;
 mod stage;
 mod states;
 mod statistics;

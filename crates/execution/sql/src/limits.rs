@@ -79,6 +79,13 @@ pub(crate) const SHARED_BYTES_MIN: usize = 128 << 20;
 pub(crate) const PLAN_BYTES: (usize, usize) = (64 << 10, 64);
 /// Bytes that a query is charged for each column and each node of an expression in its plan.
 pub(crate) const PLAN_NODE_BYTES: usize = 192;
+/// Selects in a translation, which has several for each of the client's.
+pub(crate) const TRANSLATED_SELECTS_MAX: usize = 512;
+/// Joins in a query, and also its set operations. Each one can add a level to the plan.
+pub(crate) const JOINS_MAX: usize = 64;
+/// ANDs and ORs in a query. The optimizer can join them all into one chain, however they were
+/// grouped.
+pub(crate) const CONNECTIVES_MAX: usize = 2_500;
 /// Operators in a plan, counting those of a `with` query for each use.
 pub(crate) const PLAN_OPERATORS_MAX: usize = 4_096;
 /// Operators on one path through a plan. Each is started from within its parent.

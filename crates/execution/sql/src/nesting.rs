@@ -2,42 +2,23 @@
 //!
 //! Planning and execution recurse over expressions and operators, and a stack overflow aborts the
 //! process. A query that nests too deeply is therefore rejected before it is parsed, based on its
-//! tokens alone. Planning, which recurses most deeply, runs on a large stack.
+//! tokens alone.
 
-use std::thread;
-
-use datafusion::common::{Result, exec_datafusion_err};
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use crate::error::SqlError;
+use crate::limits::{CONNECTIVES_MAX, JOINS_MAX};
 
 /// The maximum number of operators and parentheses around and before the innermost part of an
 /// expression.
 const DEPTH_MAX: usize = 400;
-/// The maximum number of selects, of joins, and of set operations in a query. Each one can add a
-/// level to the plan.
+/// The maximum number of selects in a query. Each one can add a level to the plan.
 const SELECTS_MAX: usize = 64;
-/// The maximum number of selects in a translation, which has several for each of the client's.
-const TRANSLATED_SELECTS_MAX: usize = 512;
-/// The maximum number of ANDs and ORs in a query. The optimizer can join them all into one chain,
-/// however they were grouped.
-const CONNECTIVES_MAX: usize = 2_500;
-/// The stack of a thread that plans, in bytes.
-const PLANNING_STACK_BYTES: usize = 64 << 20;
 
 /// Rejects a query that nests too deeply, or has too many parts that can nest.
 pub(crate) fn check(sql: &str) -> Result<(), SqlError> {
-    check_with(sql, SELECTS_MAX)
-}
-
-/// Like [`check`], for a query that has been translated from PostgreSQL's SQL.
-pub(crate) fn check_translated(sql: &str) -> Result<(), SqlError> {
-    check_with(sql, TRANSLATED_SELECTS_MAX)
-}
-
-fn check_with(sql: &str, selects_max: usize) -> Result<(), SqlError> {
     // The parser reports tokenizer errors, along with their location.
     let Ok(tokens) = Tokenizer::new(&GenericDialect {}, sql).tokenize() else { return Ok(()) };
     check_numbers(&tokens)?;
@@ -45,7 +26,6 @@ fn check_with(sql: &str, selects_max: usize) -> Result<(), SqlError> {
         levels: vec![Level::default()],
         depth: 0,
         selects: 0,
-        selects_max,
         joins: 0,
         unions: 0,
         connectives: 0,
@@ -74,7 +54,6 @@ struct Nesting {
     /// The sum of their operators.
     depth: usize,
     selects: usize,
-    selects_max: usize,
     joins: usize,
     /// Unions, intersections and differences.
     unions: usize,
@@ -116,10 +95,9 @@ impl Nesting {
                 "the query nests too deeply: an expression may have at most {DEPTH_MAX} operators \
                  and parentheses; use IN (...) for a long list of alternatives"
             )
-        } else if self.selects > self.selects_max || self.joins.max(self.unions) > SELECTS_MAX {
+        } else if self.selects > SELECTS_MAX || self.joins.max(self.unions) > JOINS_MAX {
             format!(
-                "a query may have at most {} selects, {SELECTS_MAX} joins and {SELECTS_MAX} unions",
-                self.selects_max
+                "a query may have at most {SELECTS_MAX} selects, {JOINS_MAX} joins and {JOINS_MAX} unions"
             )
         } else if self.connectives > CONNECTIVES_MAX {
             format!(
@@ -204,17 +182,6 @@ impl Nesting {
             level.is_from = is_from;
         }
     }
-}
-
-/// Runs `work`, which may recurse deeply, on a thread with a large stack, and waits for it.
-pub(crate) fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-    thread::scope(|scope| {
-        let thread = thread::Builder::new().stack_size(PLANNING_STACK_BYTES);
-        let working = thread.name("sql-plan".to_owned()).spawn_scoped(scope, work);
-        let working = working
-            .map_err(|error| exec_datafusion_err!("cannot start the planner thread: {error}"))?;
-        working.join().unwrap_or_else(|_| Err(exec_datafusion_err!("planning panicked")))
-    })
 }
 
 #[cfg(test)]

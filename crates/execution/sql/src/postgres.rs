@@ -1,7 +1,7 @@
 //! Runs the queries of PostgreSQL's clients, which `breccia-postgres-dialect` has translated.
 //!
-//! A translation is ordinary SQL that may call programs. The gateway registers them as `functions`
-//! and `aggregates` before it plans the query, and each fragment carries those that it calls.
+//! The gateway registers a translation's programs as `functions` and `aggregates`, and builds its
+//! logical plan in `lower`. Each fragment carries the programs that it calls.
 
 mod stored_column;
 mod tables;
@@ -11,6 +11,7 @@ mod arrays;
 mod documents;
 mod errors;
 mod functions;
+mod lower;
 pub(crate) mod plan;
 pub(crate) mod results;
 
@@ -20,6 +21,7 @@ use breccia_postgres_values::{Error, Value};
 pub use errors::error_of;
 pub(crate) use errors::{raised, with_advice};
 pub(crate) use functions::{Function as ProgramFunction, register, register_built_in};
+pub(crate) use lower::lower;
 pub use stored_column::StoredColumn;
 pub(crate) use tables::check_tables;
 pub use tables::{unlisted, user_table};

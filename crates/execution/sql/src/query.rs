@@ -6,6 +6,7 @@ mod report;
 mod restart;
 mod sampling;
 mod short;
+mod text;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use breccia_functions::Functions;
 use breccia_node::{Consistency, Node, RequestContext};
-use breccia_postgres_dialect::UserTable;
+use breccia_postgres_dialect::Translation;
 use breccia_postgres_dialect::translate::Program;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::reduce::{Gaps, Meter, Misfits};
@@ -22,8 +23,8 @@ use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
+use datafusion::logical_expr::AggregateUDF;
 use datafusion::physical_plan::ExecutionPlan;
-use datafusion::sql::parser::Statement;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
@@ -44,16 +45,15 @@ use crate::limits::{LARGE_QUERIES_WAITING_MAX, Limits, QUERIES_WAITING_MAX, QUER
 use crate::memory::{Account, Memory, Role};
 use crate::overlay::Overlay;
 use crate::parameter::Parameter;
-use crate::postgres::plan::{self, Aliases};
-use crate::relation::Relation;
+use crate::postgres::plan;
 use crate::running::{Job, Workers, interruptible};
 use crate::session::{self, PARTITIONS};
 use crate::short::ShortPath;
 use crate::spill::Disk;
 use crate::split::with_short_batches;
 use crate::stage::Stage;
-use crate::typed::{Schemas, TypedRelations, schemas_of};
-use crate::{guard, nesting, notes, sizes, view};
+use crate::typed::{Schemas, schemas_of};
+use crate::{guard, nesting, notes, sizes};
 
 /// Runs queries over the tables of this node's cluster. Every node must have been opened with the
 /// reductions of [`with_stages`](crate::with_stages).
@@ -77,12 +77,6 @@ pub struct Sql {
     short_path: Arc<ShortPath>,
     tries_short_path: bool,
     is_consistent: bool,
-    /// The programs, in the copy that runs a query translated from PostgreSQL's SQL.
-    programs: Option<Arc<[Arc<Program>]>>,
-    /// The tables for which a query was translated, in the copy that runs it.
-    described_tables: Vec<Arc<UserTable>>,
-    /// The aliases of those tables, in the copy that explains a translated query.
-    aliases: Option<Arc<Aliases>>,
     overlay: Option<Overlay>,
 }
 
@@ -133,13 +127,27 @@ pub(crate) struct Planned {
 /// A query that is about to be planned.
 #[derive(Clone)]
 struct Request {
+    /// The text, or nothing for a translation.
     sql: String,
+    /// A query in PostgreSQL's dialect, and whether it is only to be explained.
+    translated: Option<(Arc<Translation>, Option<Explain>)>,
     parameters: Vec<Parameter>,
     asked: Asked,
     meter: Arc<Meter>,
     account: Arc<Account>,
     /// Empty until the tables have been listed.
     schemas: Schemas,
+}
+
+impl Request {
+    /// The length of the text, or its counterpart for a translation.
+    fn length(&self) -> usize {
+        self.translated.as_ref().map_or(self.sql.len(), |(it, _)| it.plan.weight())
+    }
+
+    fn programs(&self) -> &[Arc<Program>] {
+        self.translated.as_ref().map_or(&[], |(it, _)| &it.programs)
+    }
 }
 
 impl Sql {
@@ -154,9 +162,6 @@ impl Sql {
             short_path: Arc::new(ShortPath::new(Arc::clone(&memory))),
             tries_short_path: true,
             is_consistent: false,
-            programs: None,
-            described_tables: Vec::new(),
-            aliases: None,
             overlay: None,
             node,
             functions,
@@ -234,12 +239,16 @@ impl Sql {
             let (asked, meter) = (asked.clone(), Arc::clone(meter));
             let this = self.clone();
             let schemas = Schemas::new();
-            let request =
-                Request { sql: sql.to_owned(), parameters, asked, meter, account, schemas };
-            // In a task, because this future may be polled at the pace of a client.
-            let starting = RequestContext::current().scope(this.start_on_any_path(request));
-            let starting = AbortOnDropHandle::new(tokio::spawn(starting));
-            starting.await.map_err(|error| SqlError::failed(&error))?
+            let request = Request {
+                sql: sql.to_owned(),
+                translated: None,
+                parameters,
+                asked,
+                meter,
+                account,
+                schemas,
+            };
+            detached(this.start_on_any_path(request)).await
         })
     }
 
@@ -254,8 +263,8 @@ impl Sql {
         let mut begun = tokio::time::Instant::now();
         let (within, account) = (request.asked.within, Arc::clone(&request.account));
         let values: usize = request.parameters.iter().map(Parameter::bytes).sum();
-        let programs = self.programs.as_deref().unwrap_or_default();
-        let text = 2 * (request.sql.len() + values) + sizes::program_bytes(programs);
+        let translation = request.translated.as_ref().map(|(it, _)| Arc::clone(it));
+        let text = 2 * (request.length() + values) + sizes::program_bytes(request.programs());
         let text = account.reserve(text).await;
         let _text = text.map_err(|error| SqlError::of_running(&error, &account))?;
         let patience = self.has_deadline.then_some(within);
@@ -267,7 +276,10 @@ impl Sql {
         let context = begun.checked_add(within).map_or(context, |at| context.with_deadline(at));
         let (this, tables) = (self.clone(), context.scope(self.tables(&request.asked)).await?);
         let words = request.sql.to_lowercase();
-        let is_named = |name: &str| words.contains(&name.to_lowercase());
+        let is_named = |name: &str| match &translation {
+            Some(it) => it.tables.iter().any(|table| table.name == name),
+            None => words.contains(&name.to_lowercase()),
+        };
         let tables = copies::with_previous(&self.node, tables, is_named)?;
         request.schemas = schemas_of(&self.node, &tables);
         context.scope(self.node.catalog().settle_tables(&tables, &is_named)).await?;
@@ -295,13 +307,10 @@ impl Sql {
             let prepared = planned.gatherer.prepare(&planned.job.plan, &planned.stages).await;
             prepared.map_err(|error| SqlError::of_running(&error, &account))?;
         }
-        match explain {
-            None => planned.answer(&self.workers),
-            Some(how) if self.aliases.is_some() => {
-                let translated = (self.described_tables.as_slice(), programs);
-                plan::answer(planned, how, translated, &self.workers).await
-            }
-            Some(how) => explain::answer(planned, how, &self.workers).await,
+        match (explain, translation) {
+            (None, _) => planned.answer(&self.workers),
+            (Some(how), Some(it)) => plan::answer(planned, how, &it, &self.workers).await,
+            (Some(how), None) => explain::answer(planned, how, &self.workers).await,
         }
     }
 
@@ -324,14 +333,18 @@ impl Sql {
         turn: Turn,
     ) -> Result<(Planned, Option<Explain>), SqlError> {
         let Request { sql, account, .. } = request;
-        // A translation has been checked already.
-        if self.programs.is_none() {
+        if request.translated.is_none() {
             nesting::check(sql)?;
         }
         let runtime = Handle::current();
-        let planned = sizes::planning(sql, account, || {
+        let planned = sizes::planning(request.length(), account, || {
             let _entered = runtime.enter();
-            self.plan_deeply(request, tables, turn)
+            match &request.translated {
+                Some((translation, how)) => {
+                    Ok((self.plan_translated(request, translation, tables, turn)?, *how))
+                }
+                None => self.plan_text(request, tables, turn),
+            }
         });
         planned.map_err(|error| match account.refusal() {
             Some(_) => SqlError::of_running(&error, account),
@@ -339,71 +352,21 @@ impl Sql {
         })
     }
 
-    fn plan_deeply(
-        &self,
-        request: &Request,
-        tables: &[Arc<Table>],
-        turn: Turn,
-    ) -> Result<(Planned, Option<Explain>), DataFusionError> {
-        crate::postgres::check_tables(&self.described_tables, tables, &request.schemas)?;
-        let at = self.node.clock().now();
-        let parameters = &request.parameters;
-        let typed = Arc::new(TypedRelations::new(request.schemas.clone(), &request.sql));
-        // A translation spells names exactly, and never lists the catalog.
-        let may_read = |table: &&Arc<Table>| {
-            self.programs.is_none() || request.sql.contains(&table.name.replace('"', "\"\""))
-        };
-        let relations = tables.iter().filter(may_read);
-        let relations = relations.map(|it| Arc::new(typed.apply(Relation::new(Arc::clone(it)))));
+    /// The reduce functions that have been deployed.
+    fn aggregates(&self) -> Vec<AggregateUDF> {
         let functions = self.functions.reduce_functions();
-        let aggregates = functions.iter().map(|f| aggregate(f, self.functions.modules())).collect();
-        let by_name = tables.iter().map(|table| (table.name.clone(), Arc::clone(table)));
-        let views = view::functions(&Arc::new(by_name.collect()), &typed);
-        let mut state = session::open(relations, (aggregates, views), at)?;
-        if let Some(programs) = &self.programs {
-            crate::postgres::register(&mut state, programs)?;
-        }
-        state.config_mut().set_extension(Arc::new(self.sampler(request)));
-        if let Some(aliases) = &self.aliases {
-            state.config_mut().set_extension(Arc::clone(aliases));
-        }
-        let (statement, explain) = match session::parse(&state, &request.sql, parameters)? {
-            Statement::Explain(explain) => {
-                let how = if explain.options.analyze { Explain::Analyze } else { Explain::Plan };
-                let sql = if self.described_tables.is_empty() {
-                    explain.statement.to_string()
-                } else {
-                    // Printing a translation would lose some quotes in the names of columns.
-                    request
-                        .sql
-                        .trim_start_matches("explain ")
-                        .trim_start_matches("analyze ")
-                        .to_owned()
-                };
-                let statement = session::parse(&state, &sql, parameters)?;
-                (statement, Some(how))
-            }
-            statement => (statement, None),
-        };
-        let named = state.resolve_table_references(&statement)?;
-        copies::check_named(&named, tables)?;
-        let plan = session::plan(&mut state, statement)?;
-        let planned = self.divide(request, (&plan, &state), turn)?;
-        let route =
-            || self.short_path.explain(&self.node, &request.sql, parameters, &request.asked);
-        let short_route = explain.filter(|_| !self.is_consistent).and_then(|_| route());
-        Ok((Planned { short_route, ..planned }, explain))
+        functions.iter().map(|it| aggregate(it, self.functions.modules())).collect()
     }
 
     /// Divides a plan into its stages and the part that runs here.
     fn divide(
         &self,
-        Request { sql, asked, meter, account, .. }: &Request,
+        request: &Request,
         (plan, state): (&Arc<dyn ExecutionPlan>, &SessionState),
         turn: Turn,
     ) -> Result<Planned, DataFusionError> {
-        let programs = self.programs.as_deref().unwrap_or_default();
-        let plan_memory = sizes::charge_plan(sql, programs, plan, account)?;
+        let Request { asked, meter, account, .. } = request;
+        let plan_memory = sizes::charge_plan(request.length(), request.programs(), plan, account)?;
         let gatherer = self.gatherer(asked, meter);
         let mut stages = Vec::new();
         let modules = self.functions.modules();
@@ -420,6 +383,14 @@ impl Sql {
         let job = Job { plan, context, account, plan_memory, turn };
         Ok(Planned { job, stages, gatherer, short_route: None, notes: notes::of(state) })
     }
+}
+
+/// Starts a query in a task, because its caller may be polled at the pace of a client.
+async fn detached(
+    starting: impl Future<Output = Result<Answer, SqlError>> + Send + 'static,
+) -> Result<Answer, SqlError> {
+    let starting = AbortOnDropHandle::new(tokio::spawn(RequestContext::current().scope(starting)));
+    starting.await.map_err(|error| SqlError::failed(&error))?
 }
 
 impl Planned {

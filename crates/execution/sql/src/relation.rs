@@ -130,9 +130,9 @@ impl Relation {
         Some(Self::of(Arc::clone(&self.table), self.view, sources))
     }
 
-    /// Returns a copy whose scans have this alias.
-    pub(crate) fn with_alias(&self, alias: &str) -> Self {
-        Self { alias: Some(alias.to_owned()), ..self.clone() }
+    /// Gives the scans this alias.
+    pub(crate) fn with_alias(self, alias: Option<String>) -> Self {
+        Self { alias, ..self }
     }
 
     /// The sources of the columns, in the order of `*`.
@@ -280,7 +280,7 @@ pub(crate) struct Scan {
     pub(crate) keys: KeyRange,
     /// The number of rows after which the scan of a shard can stop.
     pub(crate) limit: Option<usize>,
-    /// The client's name for the table, on the node that explains a translated query.
+    /// The client's name for the table, on the node that plans a translated query.
     pub(crate) alias: Option<String>,
 }
 

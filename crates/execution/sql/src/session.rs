@@ -55,7 +55,6 @@ use crate::memory::Account;
 use crate::monoids;
 use crate::notes::{self, Notes};
 use crate::parameter::{self, Parameter};
-use crate::postgres::plan::Aliases;
 use crate::relation::Relation;
 use crate::sizes;
 use crate::spill::Disk;
@@ -102,13 +101,16 @@ const REPAIRS: [Repair; 4] = [
     (duplicates::is_collision, duplicates::list_grouping_sets),
 ];
 
-/// Opens a session with these tables, user-defined functions and views. `at` is the value of
+/// Opens a session for logical plans, with these user-defined functions. `at` is the value of
 /// `now()`.
-pub(crate) fn open(
-    relations: impl IntoIterator<Item = Arc<Relation>>,
-    (functions, views): (Vec<AggregateUDF>, Vec<TableFunction>),
-    at: Timestamp,
-) -> Result<SessionState> {
+pub(crate) fn open_for_plans(functions: Vec<AggregateUDF>, at: Timestamp) -> Result<SessionState> {
+    let mut state = with_functions(functions, at)?;
+    state.add_analyzer_rule(Arc::new(JoinSubqueries));
+    state.add_analyzer_rule(Arc::new(ComputeOnce));
+    Ok(state)
+}
+
+fn with_functions(functions: Vec<AggregateUDF>, at: Timestamp) -> Result<SessionState> {
     let mut state = shared()?.clone();
     let mut props = ExecutionProps::new();
     props.query_execution_start_time = DateTime::from_timestamp_micros(at.as_micros());
@@ -122,6 +124,16 @@ pub(crate) fn open(
         }
     }
     sizes::bound(&mut state)?;
+    Ok(state)
+}
+
+/// Opens a session for Breccia's own dialect, with these tables, user-defined functions and views.
+pub(crate) fn open(
+    relations: impl IntoIterator<Item = Arc<Relation>>,
+    (functions, views): (Vec<AggregateUDF>, Vec<TableFunction>),
+    at: Timestamp,
+) -> Result<SessionState> {
+    let mut state = with_functions(functions, at)?;
     typing::register(&mut state)?;
     for function in json::implicit::functions(&state.udf("json_text_array")?) {
         state.register_udf(function)?;
@@ -283,42 +295,45 @@ pub(crate) fn plan(
     state: &mut SessionState,
     statement: Statement,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let planning = async {
-        let logical = optimized(state, statement).await?;
-        let batch_rows = sizes::batch_rows(&logical)?;
-        state
-            .config_mut()
-            .options_mut()
-            .set("datafusion.execution.batch_size", &batch_rows.to_string())?;
-        state.query_planner().create_physical_plan(&logical, state).await
-    };
+    let logical = at_once(logical_plan(state, statement))?;
+    plan_logical(state, &logical)
+}
+
+/// Optimizes a plan that [`expansion::admit`] has accepted. Recurses deeply, and never waits.
+pub(crate) fn plan_logical(
+    state: &mut SessionState,
+    logical: &LogicalPlan,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let logical = join_order::reorder(state.optimize(logical)?, state)?;
+    let logical = windows::precompute_casts(optimizer::extract_null_safe_keys(logical, state)?)?;
+    let batch_rows = sizes::batch_rows(&logical)?;
+    state
+        .config_mut()
+        .options_mut()
+        .set("datafusion.execution.batch_size", &batch_rows.to_string())?;
+    at_once(state.query_planner().create_physical_plan(&logical, state))
+}
+
+fn at_once<T>(planning: impl Future<Output = Result<T>>) -> Result<T> {
     planning
         .now_or_never()
         .unwrap_or_else(|| internal_err!("planning did not complete synchronously"))
 }
 
-async fn optimized(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
+async fn logical_plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
     using::mark_joins(&mut statement);
     // A query that DataFusion accepts as it is keeps its column names.
     let mut repairs = REPAIRS.to_vec();
-    let logical = loop {
+    loop {
         match resolved(state, statement.clone()).await {
-            Ok(logical) => break logical,
+            Ok(logical) => return Ok(logical),
             Err(error) if add_missing_column(state, &error).await? => {}
             Err(error) => match repairs.iter().position(|(applies, _)| applies(&error)) {
                 Some(at) => (repairs.remove(at).1)(&mut statement),
                 None => return Err(error),
             },
         }
-    };
-    let logical = match state.config().get_extension::<Aliases>() {
-        Some(aliases) => aliases.attach(logical)?,
-        None => logical,
-    };
-    let logical = state.optimize(&logical)?;
-    let logical = join_order::reorder(logical, state)?;
-    let logical = optimizer::extract_null_safe_keys(logical, state)?;
-    windows::precompute_casts(logical)
+    }
 }
 
 /// Adds the typed column of a monoid table that `error` misses, and returns whether there is one.

@@ -34,7 +34,7 @@ use crate::limits::{
     PLAN_BYTES, PLAN_NODE_BYTES,
 };
 use crate::memory::{Account, Charge, scratch};
-use crate::nesting::on_large_stack;
+use crate::stack::on_large_stack;
 use crate::{lambda, widths};
 use estimate::Size;
 use internal::{JoinTexts, LambdaInput};
@@ -70,11 +70,11 @@ pub(crate) fn is_bounded(function: &ScalarUDF) -> bool {
 
 /// Plans a query on a large stack, and charges the planner and the constants that it computes.
 pub(crate) fn planning<T: Send>(
-    sql: &str,
+    length: usize,
     account: &Arc<Account>,
     plan: impl FnOnce() -> Result<T> + Send,
 ) -> Result<T> {
-    let _planner = account.charge(plan_bytes(sql))?;
+    let _planner = account.charge(plan_bytes(length))?;
     let planned = on_large_stack(|| scratch::within(account, plan));
     // The optimizer skips a constant that it fails to compute, which would hide the refusal.
     account.refusal().map_or(planned, |refusal| Err(refusal.into()))
@@ -82,12 +82,12 @@ pub(crate) fn planning<T: Send>(
 
 /// Charges a finished plan with its constants, in place of those computed while it was planned.
 pub(crate) fn charge_plan(
-    sql: &str,
+    length: usize,
     programs: &[Arc<Program>],
     plan: &Arc<dyn ExecutionPlan>,
     account: &Arc<Account>,
 ) -> Result<Charge> {
-    let mut bytes = plan_bytes(sql) + program_bytes(programs);
+    let mut bytes = plan_bytes(length) + program_bytes(programs);
     plan.apply(|operator| {
         operator.apply_expressions(&mut |root| {
             root.apply(|expr| {
@@ -106,8 +106,8 @@ pub(crate) fn program_bytes(programs: &[Arc<Program>]) -> usize {
     programs.iter().map(|program| program.size_bytes()).sum()
 }
 
-const fn plan_bytes(sql: &str) -> usize {
-    PLAN_BYTES.0 + PLAN_BYTES.1 * sql.len()
+const fn plan_bytes(length: usize) -> usize {
+    PLAN_BYTES.0 + PLAN_BYTES.1 * length
 }
 
 /// Bytes that a constant takes in each row, beyond those of a number.

@@ -32,6 +32,16 @@ pub(crate) enum View {
 }
 
 impl View {
+    /// Whether a table is of the kind that has this view.
+    pub(crate) fn fits(self, table: &Table) -> bool {
+        match self {
+            Self::Present => true,
+            Self::States => matches!(table.options.kind, TableKind::Monoid(_)),
+            Self::Members(database) => table.id == database.table_id(),
+            Self::AsOf(_) | Self::Versions => table.options.kind == TableKind::Versioned,
+        }
+    }
+
     /// The rows that a shard reads for this view.
     pub(crate) const fn sight(self) -> Sight {
         match self {
@@ -114,12 +124,7 @@ impl TableFunctionImpl for ViewFunction {
         let Some(table) = self.tables.get(name) else {
             return plan_err!("table '{name}' not found");
         };
-        let fits = match view {
-            View::States => matches!(table.options.kind, TableKind::Monoid(_)),
-            View::Members(database) => table.id == database.table_id(),
-            _ => table.options.kind == TableKind::Versioned,
-        };
-        if !fits {
+        if !view.fits(table) {
             let needed = match view {
                 View::States => "monoid",
                 View::Members(_) => "Redis",

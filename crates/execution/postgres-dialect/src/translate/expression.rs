@@ -3,7 +3,8 @@
 use breccia_postgres_values::{Error, Pattern, Result, Type, Value};
 
 use super::Translator;
-use super::block::{Sql, too_complex};
+use super::algebra::{Operator, Term};
+use super::block::{Typed, too_complex};
 use super::fold::constant;
 use super::form::Form;
 use super::native::{OPERANDS_MAX, condition};
@@ -41,18 +42,18 @@ impl<'a> Equality<'a> {
 
 impl Translator<'_> {
     /// Translates an expression into whichever readable form is the cheapest.
-    pub(super) fn expr(&mut self, expr: &Expr) -> Result<Sql> {
-        if let Some(sql) = self.native(expr) {
-            return Ok(sql);
+    pub(super) fn expr(&mut self, expr: &Expr) -> Result<Typed> {
+        if let Some(value) = self.native(expr) {
+            return Ok(value);
         }
         match &expr.kind {
             ExprKind::Subquery(subquery) => self.subquery(subquery, expr.ty),
             // The engine's `and` ignores failures in rows that an earlier operand has rejected.
             ExprKind::And(parts) if parts.len() <= OPERANDS_MAX => {
-                Ok(condition(format!("({})", self.all_in(parts, Form::Bool)?.join(" and "))))
+                Ok(condition(Term::Apply(Operator::And, self.all_in(parts, Form::Bool)?)))
             }
             ExprKind::Not(operand) if operand.has_subquery() => {
-                Ok(condition(format!("(not {})", self.expr(operand)?.text)))
+                Ok(condition(self.expr(operand)?.term.apply(Operator::Not)))
             }
             ExprKind::Case { branches, otherwise } if expr.has_subquery() => {
                 self.case(branches, otherwise, Form::of(expr.ty))
@@ -60,7 +61,9 @@ impl Translator<'_> {
             ExprKind::Quantified { .. } => {
                 let test = self.program(Operation::Scalar, vec![expr.clone()], Form::Bool)?;
                 Ok(match self.range_of_list(expr) {
-                    Some(range) => condition(format!("({range} and {})", test.text)),
+                    Some([lower, upper]) => {
+                        condition(Term::Apply(Operator::And, vec![lower, upper, test.term]))
+                    }
                     None => test,
                 })
             }
@@ -69,11 +72,7 @@ impl Translator<'_> {
                 Some(Equality { left, right, form })
                     if constant(left).or(constant(right)).is_none() =>
                 {
-                    Ok(condition(format!(
-                        "({} = {})",
-                        self.expr_in(left, form)?,
-                        self.expr_in(right, form)?
-                    )))
+                    Ok(condition(self.expr_in(left, form)?.infix("=", self.expr_in(right, form)?)))
                 }
                 _ => self.program(Operation::Scalar, vec![expr.clone()], Form::of(expr.ty)),
             },
@@ -81,42 +80,53 @@ impl Translator<'_> {
     }
 
     /// Translates an expression into a form that programs can return.
-    pub(super) fn expr_in(&mut self, expr: &Expr, form: Form) -> Result<String> {
+    pub(super) fn expr_in(&mut self, expr: &Expr, form: Form) -> Result<Term> {
         if form == Form::Key {
-            return Ok(self.program(Operation::Scalar, vec![expr.clone()], form)?.text);
+            return Ok(self.program(Operation::Scalar, vec![expr.clone()], form)?.term);
         }
-        let sql = self.expr(expr)?;
-        self.convert(sql, expr.ty, form)
+        let value = self.expr(expr)?;
+        self.convert(value, expr.ty, form)
     }
 
-    fn all_in(&mut self, exprs: &[Expr], form: Form) -> Result<Vec<String>> {
+    fn all_in(&mut self, exprs: &[Expr], form: Form) -> Result<Vec<Term>> {
         exprs.iter().map(|expr| self.expr_in(expr, form)).collect()
     }
 
-    pub(super) fn convert(&mut self, sql: Sql, ty: Type, form: Form) -> Result<String> {
-        if sql.form == form {
-            return Ok(sql.text);
+    pub(super) fn convert(&mut self, value: Typed, ty: Type, form: Form) -> Result<Term> {
+        if value.form == form {
+            return Ok(value.term);
         }
-        let value = self.embed(sql, ty);
-        Ok(self.program(Operation::Scalar, vec![value], form)?.text)
+        let value = self.embed(value, ty);
+        Ok(self.program(Operation::Scalar, vec![value], form)?.term)
     }
 
     /// Translates an expression by which rows are sorted or grouped.
-    pub(super) fn key(&mut self, expr: &Expr) -> Result<Sql> {
-        if let Some(sql) = self.native(expr).filter(|sql| sql.form.is_comparable()) {
-            return Ok(sql);
+    pub(super) fn key(&mut self, expr: &Expr) -> Result<Typed> {
+        if let Some(value) = self.native(expr).filter(|value| value.form.is_comparable()) {
+            return Ok(value);
         }
         let form = Form::comparable(expr.ty);
-        Ok(Sql { text: self.expr_in(expr, form)?, form })
+        Ok(Typed { term: self.expr_in(expr, form)?, form })
     }
 
-    /// Returns the call of a program, whose arguments are the columns and subqueries in `exprs`.
+    /// Returns the call of a scalar program.
     pub(super) fn program(
+        &mut self,
+        operation: Operation,
+        exprs: Vec<Expr>,
+        form: Form,
+    ) -> Result<Typed> {
+        let (name, arguments) = self.define(operation, exprs, form)?;
+        Ok(Typed { term: Term::function(&name, arguments), form })
+    }
+
+    /// Returns the name of a program, and its arguments: the columns and subqueries in `exprs`.
+    pub(super) fn define(
         &mut self,
         operation: Operation,
         mut exprs: Vec<Expr>,
         form: Form,
-    ) -> Result<Sql> {
+    ) -> Result<(String, Vec<Term>)> {
         exprs.iter_mut().for_each(|expr| self.sort_lists(expr));
         let mut inputs = extract_inputs(&mut exprs);
         if inputs.is_empty() {
@@ -125,41 +135,38 @@ impl Translator<'_> {
         }
         let mut arguments = Vec::new();
         for input in &inputs {
-            let sql = match input.kind {
+            let value = match input.kind {
                 ExprKind::Column(id) => self.binding(id)?,
                 _ => self.expr(input)?,
             };
-            arguments.push(sql.text);
+            arguments.push(value.term);
         }
         let inputs = inputs.iter().map(|input| input.ty).collect();
         let definition = Definition { form, inputs, operation, exprs };
         let known = self.programs.iter().position(|known| *known == definition);
         let number = known.filter(|_| !definition.is_volatile()).unwrap_or(self.programs.len());
-        let text = format!("{}({})", name_of(number), arguments.join(", "));
+        self.reasons_to_store += usize::from(definition.is_volatile());
         if number == PROGRAMS_MAX {
             return Err(too_complex());
         }
         if number == self.programs.len() {
             self.programs.push(definition);
         }
-        Ok(Sql { text, form })
+        Ok((name_of(number), arguments))
     }
 
     /// The arguments of a program are always evaluated, but a branch may guard a subquery that
     /// would return several rows.
-    fn case(&mut self, branches: &[When], otherwise: &Expr, form: Form) -> Result<Sql> {
-        let mut text = "case".to_owned();
+    fn case(&mut self, branches: &[When], otherwise: &Expr, form: Form) -> Result<Typed> {
+        let mut operands = Vec::new();
         for When { condition, result } in branches {
-            text += &format!(
-                " when {} then {}",
-                self.expr(condition)?.text,
-                self.expr_in(result, form)?
-            );
+            operands.extend([self.expr(condition)?.term, self.expr_in(result, form)?]);
         }
-        Ok(Sql { text: format!("{text} else {} end", self.expr_in(otherwise, form)?), form })
+        operands.push(self.expr_in(otherwise, form)?);
+        Ok(Typed { term: Term::Apply(Operator::Case, operands), form })
     }
 
-    fn subquery(&mut self, Subquery { kind, query }: &Subquery, ty: Type) -> Result<Sql> {
+    fn subquery(&mut self, Subquery { kind, query }: &Subquery, ty: Type) -> Result<Typed> {
         if *kind == SubqueryKind::Scalar
             && let Some(total) = self.total(query)?
         {
@@ -168,29 +175,30 @@ impl Translator<'_> {
         let rows = self.rows(query)?;
         match kind {
             SubqueryKind::Scalar => self.scalar(&rows),
-            SubqueryKind::Exists => {
-                Ok(condition(format!("(exists ({}))", rows.block.select(&[])?)))
-            }
+            SubqueryKind::Exists => Ok(condition(Term::Apply(
+                Operator::Exists(rows.block.select(Vec::new())?),
+                Vec::new(),
+            ))),
             SubqueryKind::Array => self.array(rows, ty),
             SubqueryKind::Quantified { is_all, columns, test } => {
                 let any = match membership(test, columns, *is_all) {
                     Some(pairs) => self.is_member(&rows, columns, &pairs)?,
                     None => self.any(rows, columns, test, !is_all)?,
                 };
-                Ok(condition(format!("({}({any}))", if *is_all { "not " } else { "" })))
+                Ok(condition(if *is_all { any.apply(Operator::Not) } else { any }))
             }
         }
     }
 
-    pub(super) fn scalar(&mut self, rows: &Rows) -> Result<Sql> {
+    pub(super) fn scalar(&mut self, rows: &Rows) -> Result<Typed> {
         let target =
             rows.targets.first().ok_or_else(|| Error::internal("a subquery has no column"))?;
-        let Sql { text, form } = self.expr(target)?;
-        let list = [format!("{text} as {}", self.name("_c"))];
-        Ok(Sql { text: format!("({})", rows.block.select(&list)?), form })
+        let Typed { term, form } = self.expr(target)?;
+        let plan = rows.block.select(vec![self.output(term)])?;
+        Ok(Typed { term: Term::Apply(Operator::Scalar(plan), Vec::new()), form })
     }
 
-    fn array(&mut self, mut rows: Rows, ty: Type) -> Result<Sql> {
+    fn array(&mut self, mut rows: Rows, ty: Type) -> Result<Typed> {
         self.close(&mut rows)?;
         let call = Aggregate {
             column: self.column(ty),
@@ -200,7 +208,7 @@ impl Translator<'_> {
             filter: None,
             order_by: rows.block.order.clone(),
         };
-        let items = self.aggregate(&call, "")?;
+        let items = self.aggregate(&call, None)?;
         rows.targets = vec![self.embed(items, ty)];
         let items = self.scalar(&rows)?;
         let operands = vec![self.embed(items, ty), Expr::constant(Value::Array([].into()), ty)];
@@ -212,35 +220,38 @@ impl Translator<'_> {
         rows: &Rows,
         columns: &[Column],
         pairs: &[Equality<'_>],
-    ) -> Result<String> {
+    ) -> Result<Term> {
         for (column, target) in columns.iter().zip(&rows.targets) {
-            let sql = self.expr(target)?;
-            self.bindings.insert(column.id, sql);
+            let value = self.expr(target)?;
+            self.bindings.insert(column.id, value);
         }
         let mut wanted = Vec::new();
         let mut list = Vec::new();
         for Equality { left, right, form } in pairs {
             wanted.push(self.expr_in(left, *form)?);
-            let text = self.expr_in(right, *form)?;
+            let term = self.expr_in(right, *form)?;
             // An alias would keep the engine from planning a correlated column as a semi-join.
-            let is_plain = pairs.len() == 1 && !text.contains([' ', '(']);
-            list.push(if is_plain { text } else { format!("{text} as {}", self.name("_c")) });
+            let is_plain = pairs.len() == 1 && matches!(term, Term::Column(..));
+            list.push(if is_plain { (term, None) } else { self.output(term) });
         }
-        Ok(format!("({}) in ({})", wanted.join(", "), rows.block.select(&list)?))
+        Ok(Term::Apply(Operator::InRows(rows.block.select(list)?), wanted))
     }
 
     /// Returns whether the test gives `wanted` for any row, or else null if it gives null for any.
-    fn any(&mut self, rows: Rows, columns: &[Column], test: &Expr, wanted: bool) -> Result<String> {
+    fn any(&mut self, rows: Rows, columns: &[Column], test: &Expr, wanted: bool) -> Result<Term> {
         if test.is_volatile() {
             return Err(Error::unsupported("comparing a volatile value with the rows of a table"));
         }
         let mut block = self.derived(rows, columns)?;
         let mut test = test.clone();
         self.compute(&mut block, vec![&mut test])?;
-        let test = self.expr(&test)?.text;
-        let rank = format!("case when {test} is {wanted} then 2 when {test} is null then 1 end");
-        let any = format!("nullif(coalesce(max({rank}), 0), 1) = 2 as {}", self.name("_c"));
-        block.select(&[any])
+        let test = self.expr(&test)?.term;
+        let found = test.clone().apply(Operator::Is(wanted));
+        let ranks = vec![found, Term::int(2), test.apply(Operator::IsNull), Term::int(1)];
+        let best = Term::call("max", vec![Term::Apply(Operator::Case, ranks)], None);
+        let best = Term::function("coalesce", [best, Term::int(0)]);
+        let any = Term::function("nullif", [best, Term::int(1)]).infix("=", Term::int(2));
+        Ok(Term::Apply(Operator::Scalar(block.select(vec![self.output(any)])?), Vec::new()))
     }
 }
 

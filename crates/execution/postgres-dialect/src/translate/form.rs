@@ -13,7 +13,7 @@ use crate::tree::Column;
 pub(super) const PRECISION_MAX: u8 = 38;
 
 /// A type of the engine, and the way in which it represents a value. Null is always null.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Form {
     /// A boolean.
     Bool,
@@ -85,22 +85,6 @@ impl Form {
     /// Returns whether the engine compares, sorts and groups this form as PostgreSQL would.
     pub(crate) fn is_comparable(self) -> bool {
         !matches!(self, Self::Document | Self::Encoded | Self::List)
-    }
-
-    /// Returns the text that casts an expression of the engine to this form.
-    pub(super) fn cast(self, operand: &str) -> String {
-        let name = match self {
-            Self::Bool => "boolean",
-            Self::Int => "bigint",
-            Self::Float => "double",
-            Self::Text | Self::Document | Self::Canonical => "varchar",
-            Self::Date => "date",
-            Self::Timestamp => "timestamp(6)",
-            Self::Decimal { precision, scale } => &format!("decimal({precision}, {scale})"),
-            Self::Encoded | Self::Key => "bytea",
-            Self::List => "bytea[]",
-        };
-        format!("cast({operand} as {name})")
     }
 
     /// Converts a value to a boolean, an integer, a float, text or bytes, as this form requires.

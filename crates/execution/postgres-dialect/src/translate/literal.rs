@@ -1,79 +1,56 @@
 //! Constants as the engine reads them.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use breccia_postgres_values::{
-    Context, Date, Modifier, Numeric, Timestamp, Type, Value, cast, text,
-};
+use breccia_postgres_values::{Context, Date, Modifier, Timestamp, Type, Value, cast, text};
 
+use super::algebra::Literal;
 use super::form::Form;
 use crate::tree::{Expr, ExprKind};
 
 pub(super) const DAY_MICROS: i64 = 86_400_000_000;
-/// The years 1 to 9999, which the engine can parse, in days since 2000.
+/// The years 1 to 9999, in days since 2000. Other dates travel in programs.
 const PLAIN_DAYS: Range<i64> = -730_119..2_921_940;
-/// Longer text travels in a program, because the text of a query is limited.
+/// Longer text travels in a program, because the engine copies a literal for each row.
 const TEXT_BYTES_MAX: usize = 32 << 10;
 
-pub(super) fn identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-/// The engine may print an expression, and only escaped strings keep all their quotes.
-pub(super) fn quoted(text: &str) -> String {
-    if text.contains('\'') {
-        format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"))
-    } else {
-        format!("'{text}'")
-    }
-}
-
-/// Returns an expression that equals the value and has this form, if there is one.
-pub(super) fn literal(value: &Value, form: Form) -> Option<String> {
-    if value.is_null() {
-        return Some(form.cast("null"));
-    }
-    let spelled = spell(value, form)?;
-    Some(match form {
-        Form::Bool | Form::Int => spelled,
-        Form::Text | Form::Canonical => quoted(&spelled),
-        _ => form.cast(&quoted(&spelled)),
-    })
-}
-
-/// Returns the text from which the engine parses exactly this value, which must not be null.
-pub(super) fn spell(value: &Value, form: Form) -> Option<String> {
-    let written = |ty| text::to_string(value, ty, &Context::default()).ok();
-    match (value, form) {
-        (Value::Bool(truth), Form::Bool) => Some(truth.to_string()),
-        (Value::Int(number), Form::Int) => Some(number.to_string()),
-        (Value::Float(number), Form::Float) if number.is_finite() => Some(format!("{number:e}")),
+/// Returns the constant that equals the value and has this form, if there is one.
+pub(super) fn literal(value: &Value, form: Form) -> Option<Literal> {
+    let written = |ty| Some(text::to_string(value, ty, &Context::default()).ok()?.into());
+    Some(match (value, form) {
+        (Value::Null, _) => Literal::Null(form),
+        (Value::Bool(truth), Form::Bool) => Literal::Bool(*truth),
+        (Value::Int(number), Form::Int) => Literal::Int(*number),
+        (Value::Float(number), Form::Float) if number.is_finite() => {
+            Literal::Float(number.to_bits())
+        }
         (Value::Text(text), Form::Text) if text.len() <= TEXT_BYTES_MAX => {
-            Some(String::from(&**text))
+            Literal::Text(Arc::clone(text))
         }
         (Value::Text(text), Form::Canonical) if text.len() <= TEXT_BYTES_MAX => {
-            Some(text.trim_end_matches(' ').to_owned())
+            Literal::Text(text.trim_end_matches(' ').into())
         }
         (Value::Bytes(bytes), Form::Canonical) if 2 * bytes.len() < TEXT_BYTES_MAX => {
-            written(Type::BYTEA)
+            Literal::Text(written(Type::BYTEA)?)
         }
-        (Value::Time(_), Form::Canonical) => written(Type::TIME),
-        (Value::Uuid(_), Form::Canonical) => written(Type::UUID),
+        (Value::Time(_), Form::Canonical) => Literal::Text(written(Type::TIME)?),
+        (Value::Uuid(_), Form::Canonical) => Literal::Text(written(Type::UUID)?),
         (Value::Numeric(number), Form::Decimal { precision, scale }) => {
-            let units = number.to_mantissa(scale.into())?;
-            let fits = units.unsigned_abs() < 10_u128.checked_pow(precision.into())?;
-            fits.then(|| Numeric::new(units, scale.into()).to_string())
+            let bound = 10_u128.checked_pow(precision.into())?;
+            let units = number.to_mantissa(scale.into()).filter(|it| it.unsigned_abs() < bound)?;
+            Literal::Decimal(units, precision, scale)
         }
         (Value::Date(date), Form::Date) if PLAIN_DAYS.contains(&date.0.into()) => {
-            written(Type::DATE)
+            Literal::Date(date.to_unix()?)
         }
         (Value::Timestamp(time), Form::Timestamp)
             if PLAIN_DAYS.contains(&time.0.div_euclid(DAY_MICROS)) =>
         {
-            Some(written(Type::TIMESTAMP)?.replace(' ', "T") + "Z")
+            Literal::Timestamp(time.to_unix()?)
         }
-        _ => None,
-    }
+        _ => return None,
+    })
 }
 
 /// Returns the comparison that gives the same result for swapped operands, or `None` if `operator`
@@ -173,7 +150,7 @@ mod tests {
         let context =
             Context { zone: Zone::from_setting("Europe/Vienna").unwrap(), ..Context::default() };
         for (operand, operator, instant, expected) in [
-            (Type::TIMESTAMP, "<", "2026-07-01 10:00Z", Some("2026-07-01T12:00:00Z")),
+            (Type::TIMESTAMP, "<", "2026-07-01 10:00Z", Some("2026-07-01 12:00:00")),
             (Type::TIMESTAMP, "<", "2026-10-25 00:30Z", None),
             (Type::TIMESTAMP, "<", "infinity", None),
             (Type::DATE, ">=", "1999-07-01 10:00Z", Some("1999-07-02")),
@@ -183,7 +160,8 @@ mod tests {
         ] {
             let value = text::parse(instant, Type::TIMESTAMPTZ, &context).unwrap();
             let test = Test { operand, operator, constant: Type::TIMESTAMPTZ };
-            let spelled = test.adapt(&value, &context).and_then(|it| spell(&it, Form::of(operand)));
+            let adapted = test.adapt(&value, &context);
+            let spelled = adapted.map(|it| text::to_string(&it, operand, &context).unwrap());
             assert_eq!(spelled.as_deref(), expected, "{operand} {operator} {instant}");
         }
     }

@@ -3,23 +3,24 @@
 use breccia_postgres_values::{Modifier, Numeric, Type, Value, order};
 
 use super::Translator;
-use super::block::Sql;
+use super::algebra::{Operator, Term};
+use super::block::Typed;
 use super::fold::constant;
 use super::form::{Form, PRECISION_MAX};
 use super::literal::{Test, literal, mirrored, without_widening};
 use crate::local::have_same_keys;
 use crate::tree::{Expr, ExprKind, When};
 
-/// The engine limits the nesting and the text of a query, so larger expressions become programs.
+/// The engine recurses over expressions, so larger expressions become programs.
 const DEPTH_MAX: usize = 16;
 /// The further depth of a `coalesce`, whose operands the engine repeats at each level.
 const COALESCE_DEPTH: usize = 2;
 pub(super) const OPERANDS_MAX: usize = 200;
-pub(super) const LIST_BYTES_MAX: usize = 192 << 10;
-pub(super) const SHORT_LIST_BYTES_MAX: usize = 1 << 10;
+pub(super) const LIST_WEIGHT_MAX: usize = 192 << 10;
+pub(super) const SHORT_LIST_WEIGHT_MAX: usize = 1 << 10;
 
-pub(super) fn condition(text: String) -> Sql {
-    Sql { text, form: Form::Bool }
+pub(super) fn condition(term: Term) -> Typed {
+    Typed { term, form: Form::Bool }
 }
 
 #[derive(Clone, Copy)]
@@ -30,13 +31,13 @@ struct Native<'a> {
 
 impl Translator<'_> {
     /// Translates an expression if no part of it needs a program.
-    pub(super) fn native(&self, expr: &Expr) -> Option<Sql> {
+    pub(super) fn native(&self, expr: &Expr) -> Option<Typed> {
         Native { translator: self, depth: 0 }.expr(expr)
     }
 
-    /// Returns a test that the operand of a long `= any` is between the extremes of its list, by
-    /// which the engine can narrow a scan. For a null operand, both tests are null.
-    pub(super) fn range_of_list(&self, expr: &Expr) -> Option<String> {
+    /// Returns the tests that the operand of a long `= any` is between the extremes of its list, by
+    /// which the engine can narrow a scan. For a null operand, all tests are null.
+    pub(super) fn range_of_list(&self, expr: &Expr) -> Option<[Term; 2]> {
         let ExprKind::Quantified { operator, is_all: false, left, array } = &expr.kind else {
             return None;
         };
@@ -49,12 +50,12 @@ impl Translator<'_> {
             Native { translator: self, depth: 0 }.comparison(left, operator, &value)
         };
         let lower = bound(">=", items.iter().min_by(compare)?)?;
-        Some(format!("{lower} and {}", bound("<=", items.iter().max_by(compare)?)?))
+        Some([lower, bound("<=", items.iter().max_by(compare)?)?])
     }
 }
 
 impl Native<'_> {
-    fn expr(mut self, expr: &Expr) -> Option<Sql> {
+    fn expr(mut self, expr: &Expr) -> Option<Typed> {
         self.depth += 1;
         match &expr.kind {
             _ if self.depth > DEPTH_MAX => None,
@@ -64,7 +65,7 @@ impl Native<'_> {
                     Value::Numeric(number) => decimal_of(number)?,
                     _ => Form::of(expr.ty),
                 };
-                Some(Sql { text: literal(value, form)?, form })
+                Some(Typed { term: Term::Literal(literal(value, form)?), form })
             }
             ExprKind::Cast(operand) if expr.modifier == Modifier::NONE => {
                 self.cast(operand, expr.ty)
@@ -73,24 +74,27 @@ impl Native<'_> {
             ExprKind::Coalesce(operands) => {
                 let form = Form::of(expr.ty);
                 self.depth += COALESCE_DEPTH;
-                Some(Sql { text: format!("coalesce({})", self.list(operands, form, ", ")?), form })
+                Some(Typed { term: Term::function("coalesce", self.list(operands, form)?), form })
             }
             ExprKind::Call { routine, arguments } if expr.ty == Type::NUMERIC => {
                 let [left, right] = arguments.as_slice() else { return None };
-                arithmetic(&self.expr(left)?, routine.name, &self.expr(right)?)
+                let [left, right] = [self.expr(left)?, self.expr(right)?];
+                let form = result_of(left.form, routine.name, right.form)?;
+                // The cast keeps the scale if the engine simplifies a product with one.
+                Some(Typed { term: left.term.infix(routine.name, right.term).cast(form), form })
             }
-            _ => self.test(expr).map(|text| condition(format!("({text})"))),
+            _ => self.test(expr).map(condition),
         }
     }
 
-    fn test(self, expr: &Expr) -> Option<String> {
+    fn test(self, expr: &Expr) -> Option<Term> {
         match &expr.kind {
-            ExprKind::And(parts) => self.list(parts, Form::Bool, " and "),
-            ExprKind::Or(parts) => self.list(parts, Form::Bool, " or "),
-            ExprKind::Not(operand) => Some(format!("not {}", self.expr(operand)?.text)),
-            ExprKind::IsNull(operand) => Some(format!("{} is null", self.expr(operand)?.text)),
+            ExprKind::And(parts) => Some(Term::Apply(Operator::And, self.list(parts, Form::Bool)?)),
+            ExprKind::Or(parts) => Some(Term::Apply(Operator::Or, self.list(parts, Form::Bool)?)),
+            ExprKind::Not(operand) => Some(self.expr(operand)?.term.apply(Operator::Not)),
+            ExprKind::IsNull(operand) => Some(self.expr(operand)?.term.apply(Operator::IsNull)),
             ExprKind::IsTruth { operand, truth } => {
-                Some(format!("{} is {truth}", self.expr(operand)?.text))
+                Some(self.expr(operand)?.term.apply(Operator::Is(*truth)))
             }
             ExprKind::IsDistinct { left, right, .. } => {
                 self.comparison(left, "is distinct from", right)
@@ -115,101 +119,99 @@ impl Native<'_> {
         }
     }
 
-    fn list(self, exprs: &[Expr], form: Form, separator: &str) -> Option<String> {
-        let texts: Vec<_> = exprs.iter().map(|it| self.in_form(it, form)).collect::<Option<_>>()?;
-        (texts.len() <= OPERANDS_MAX).then(|| texts.join(separator))
+    fn list(self, exprs: &[Expr], form: Form) -> Option<Vec<Term>> {
+        (exprs.len() <= OPERANDS_MAX).then_some(())?;
+        exprs.iter().map(|expr| self.in_form(expr, form)).collect()
     }
 
-    fn in_form(self, expr: &Expr, form: Form) -> Option<String> {
+    fn in_form(self, expr: &Expr, form: Form) -> Option<Term> {
         if constant(expr).is_some_and(Value::is_null) {
-            return literal(&Value::Null, form);
+            return literal(&Value::Null, form).map(Term::Literal);
         }
-        self.expr(expr).filter(|sql| sql.form == form).map(|sql| sql.text)
+        self.expr(expr).filter(|value| value.form == form).map(|value| value.term)
     }
 
-    fn cast(self, operand: &Expr, to: Type) -> Option<Sql> {
-        let sql = self.expr(operand)?;
-        let form = match (sql.form, to) {
+    fn cast(self, operand: &Expr, to: Type) -> Option<Typed> {
+        let value = self.expr(operand)?;
+        let form = match (value.form, to) {
             (Form::Int, Type::INT8)
             | (Form::Float, Type::FLOAT8)
             | (Form::Text, Type::TEXT | Type::VARCHAR)
-            | (Form::Decimal { .. }, Type::NUMERIC) => return Some(sql),
-            (Form::Int, Type::INT4) if operand.ty == Type::INT2 => return Some(sql),
+            | (Form::Decimal { .. }, Type::NUMERIC) => return Some(value),
+            (Form::Int, Type::INT4) if operand.ty == Type::INT2 => return Some(value),
             (Form::Int, Type::FLOAT8) => Form::Float,
             (Form::Int, Type::NUMERIC) => Form::WIDE_INT,
             _ => return None,
         };
-        Some(Sql { text: form.cast(&sql.text), form })
+        Some(Typed { term: value.term.cast(form), form })
     }
 
-    fn case(self, branches: &[When], otherwise: &Expr) -> Option<Sql> {
+    fn case(self, branches: &[When], otherwise: &Expr) -> Option<Typed> {
         let (first, rest) = branches.split_first().filter(|_| branches.len() <= OPERANDS_MAX)?;
-        let Sql { text, form } = self.expr(&first.result)?;
-        let mut text = format!("case when {} then {text}", self.expr(&first.condition)?.text);
+        let Typed { term, form } = self.expr(&first.result)?;
+        let mut operands = vec![self.expr(&first.condition)?.term, term];
         for When { condition, result } in rest {
-            text += &format!(
-                " when {} then {}",
-                self.expr(condition)?.text,
-                self.in_form(result, form)?
-            );
+            operands.extend([self.expr(condition)?.term, self.in_form(result, form)?]);
         }
-        Some(Sql { text: format!("{text} else {} end", self.in_form(otherwise, form)?), form })
+        operands.push(self.in_form(otherwise, form)?);
+        Some(Typed { term: Term::Apply(Operator::Case, operands), form })
     }
 
-    fn comparison(self, left: &Expr, operator: &'static str, right: &Expr) -> Option<String> {
+    fn comparison(self, left: &Expr, operator: &'static str, right: &Expr) -> Option<Term> {
         let left = if constant(right).is_some() { without_widening(left) } else { left };
         let own = self.comparable(left)?;
         let test = Test { operand: left.ty, operator, constant: right.ty };
         if let Some(value) = constant(right).and_then(|value| self.adapted(test, value, own.form)) {
-            return Some(format!("{} {operator} {value}", own.text));
+            return Some(own.term.infix(operator, value));
         }
         let other = self.comparable(right)?;
         let are_alike = match own.form {
             Form::Timestamp => left.ty == right.ty,
             // Decimals that can be subtracted have a common type.
-            form => form == other.form || arithmetic(&own, "-", &other).is_some(),
+            form => form == other.form || result_of(form, "-", other.form).is_some(),
         };
-        are_alike.then(|| format!("{} {operator} {}", own.text, other.text))
+        are_alike.then(|| own.term.infix(operator, other.term))
     }
 
     /// Translates an operand of a comparison, for which the padding of a string does not matter.
-    fn comparable(self, operand: &Expr) -> Option<Sql> {
-        let sql = self.expr(operand)?;
-        let sql = self.translator.unpadded.get(&sql.text).cloned().unwrap_or(sql);
-        sql.form.is_comparable().then_some(sql)
+    fn comparable(self, operand: &Expr) -> Option<Typed> {
+        let value = self.expr(operand)?;
+        let value = self.translator.unpadded.get(&value.term).cloned().unwrap_or(value);
+        value.form.is_comparable().then_some(value)
     }
 
-    fn pattern(self, left: &Expr, operator: &'static str, right: &Expr) -> Option<String> {
+    fn pattern(self, left: &Expr, operator: &'static str, right: &Expr) -> Option<Term> {
         let test = Test { operand: left.ty, operator, constant: right.ty };
         let pattern = self.adapted(test, constant(right)?, Form::Text)?;
         let operand = self.in_form(left, Form::Text)?;
         match operator {
-            "~~" => Some(format!("{operand} like {pattern}")),
-            "!~~" => Some(format!("{operand} not like {pattern}")),
-            "starts_with" => Some(format!("starts_with({operand}, {pattern})")),
+            "~~" | "!~~" => Some(operand.infix(operator, pattern)),
+            "starts_with" => Some(Term::function(operator, [operand, pattern])),
             _ => None,
         }
     }
 
-    fn membership(self, left: &Expr, operator: &'static str, array: &Expr) -> Option<String> {
+    fn membership(self, left: &Expr, operator: &'static str, array: &Expr) -> Option<Term> {
         let items = constant(array)?.array().ok()?;
         if items.is_empty() {
-            return Some((operator != "in").to_string());
+            return literal(&Value::Bool(operator != "in"), Form::Bool).map(Term::Literal);
         }
         let left = without_widening(left);
         let own = self.comparable(left)?;
         let test = Test { operand: left.ty, operator, constant: array.ty.element()? };
-        let mut list = String::new();
+        let mut operands = vec![own.term];
+        let mut weight = 0;
         for item in items {
-            list += if list.is_empty() { "" } else { "," };
-            (list.len() < self.translator.list_bytes_max).then_some(())?;
-            list += &self.adapted(test, item, own.form)?;
+            (weight < self.translator.list_weight_max).then_some(())?;
+            let item = self.adapted(test, item, own.form)?;
+            weight += item.weight();
+            operands.push(item);
         }
-        Some(format!("{} {operator} ({list})", own.text))
+        Some(Term::Apply(Operator::In(operator == "in"), operands))
     }
 
-    fn adapted(self, test: Test, value: &Value, form: Form) -> Option<String> {
-        literal(&test.adapt(value, self.translator.scope.context)?, form)
+    fn adapted(self, test: Test, value: &Value, form: Form) -> Option<Term> {
+        literal(&test.adapt(value, self.translator.scope.context)?, form).map(Term::Literal)
     }
 }
 
@@ -221,12 +223,12 @@ fn decimal_of(number: &Numeric) -> Option<Form> {
     (precision <= PRECISION_MAX).then_some(Form::Decimal { precision, scale })
 }
 
-/// Adds, subtracts or multiplies decimals whose precisions rule out an overflow.
-fn arithmetic(left: &Sql, operator: &str, right: &Sql) -> Option<Sql> {
-    let Form::Decimal { precision: left_digits, scale: left_scale } = left.form else {
+/// Returns the form of a sum, difference or product of decimals, unless it could overflow.
+fn result_of(left: Form, operator: &str, right: Form) -> Option<Form> {
+    let Form::Decimal { precision: left_digits, scale: left_scale } = left else {
         return None;
     };
-    let Form::Decimal { precision: right_digits, scale: right_scale } = right.form else {
+    let Form::Decimal { precision: right_digits, scale: right_scale } = right else {
         return None;
     };
     let scale =
@@ -236,8 +238,5 @@ fn arithmetic(left: &Sql, operator: &str, right: &Sql) -> Option<Sql> {
         "*" => left_digits + right_digits + 1,
         _ => return None,
     };
-    let form = Form::Decimal { precision, scale };
-    // The cast keeps the scale if the engine simplifies a product with one.
-    let text = form.cast(&format!("{} {operator} {}", left.text, right.text));
-    (precision <= PRECISION_MAX).then_some(Sql { text, form })
+    (precision <= PRECISION_MAX).then_some(Form::Decimal { precision, scale })
 }

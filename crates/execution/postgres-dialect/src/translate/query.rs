@@ -3,7 +3,8 @@
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 
 use super::Translator;
-use super::block::{Block, Item, Sql};
+use super::algebra::{Plan, Term};
+use super::block::{Block, Item, Typed};
 use super::fold::constant;
 use crate::tree::{Body, Column, Distinct, Expr, ExprKind, Query, Select, SortKey};
 
@@ -14,16 +15,15 @@ pub(super) struct Rows {
 }
 
 impl Translator<'_> {
-    pub(super) fn statement(&mut self, query: &Query) -> Result<String> {
+    pub(super) fn statement(&mut self, query: &Query) -> Result<Plan> {
         let Rows { mut block, targets } = self.rows(query)?;
-        if block.tail.is_empty() {
-            block.tail = self.order_by(&block.order)?;
-        }
+        block.clauses.order = self.order_by(&block.order, false)?;
         let mut list = Vec::new();
         for target in &targets {
-            list.push(format!("{} as {}", self.expr(target)?.text, self.name("_c")));
+            let term = self.expr(target)?.term;
+            list.push(self.output(term));
         }
-        block.select(&list)
+        block.select(list)
     }
 
     pub(super) fn rows(&mut self, query: &Query) -> Result<Rows> {
@@ -38,7 +38,7 @@ impl Translator<'_> {
         }
         self.limit(&mut rows.block, query)?;
         rows.targets.truncate(query.outputs.len());
-        rows.block.with = with;
+        rows.block.clauses.with = with;
         Ok(rows)
     }
 
@@ -59,7 +59,7 @@ impl Translator<'_> {
         let mut items = Vec::new();
         for (column, target) in columns.iter().zip(&targets) {
             if self.used.contains(&column.id) {
-                items.push(Item { id: column.id, sql: self.expr(target)? });
+                items.push(Item { id: column.id, value: self.expr(target)? });
             }
         }
         for key in &mut block.order {
@@ -71,7 +71,7 @@ impl Translator<'_> {
 
     /// Translates a scalar subquery that only aggregates its rows, as a single `select`. The engine
     /// can join that shape without reading the outer rows twice.
-    pub(super) fn total(&mut self, query: &Query) -> Result<Option<Sql>> {
+    pub(super) fn total(&mut self, query: &Query) -> Result<Option<Typed>> {
         let Body::Select(select) = &query.body else { return Ok(None) };
         let Some(grouping) = &select.grouping else { return Ok(None) };
         let ([call], [target]) = (&grouping.aggregates[..], &select.targets[..]) else {
@@ -88,8 +88,8 @@ impl Translator<'_> {
             return Ok(None);
         }
         let mut block = self.filtered(select)?;
-        for Item { id, sql } in self.aggregates(&mut block, &grouping.aggregates)? {
-            self.bindings.insert(id, sql);
+        for Item { id, value } in self.aggregates(&mut block, &grouping.aggregates)? {
+            self.bindings.insert(id, value);
         }
         self.scalar(&Rows { block, targets: select.targets.clone() }).map(Some)
     }
@@ -128,7 +128,10 @@ impl Translator<'_> {
                     positions.iter().filter_map(|at| rows.targets.get(*at).cloned()),
                 );
                 let number = self.rank(&mut rows.block, "row_number", &keys)?;
-                rows.block.filters.push(format!("{} = 1", self.binding(number.id)?.text));
+                rows.block
+                    .clauses
+                    .filters
+                    .push(self.binding(number.id)?.term.infix("=", Term::int(1)));
             }
         }
         Ok(rows)
@@ -165,13 +168,13 @@ impl Translator<'_> {
         if let Some(rows) = limit.take_if(|rows| query.with_ties && *rows > 0) {
             let rank = self.rank(block, "rank", &[])?;
             let last = rows.saturating_add(offset.unwrap_or(0));
-            block.filters.push(format!("{} <= {last}", self.binding(rank.id)?.text));
+            block.clauses.filters.push(self.binding(rank.id)?.term.infix("<=", Term::int(last)));
         }
         if limit.or(offset).is_some() {
-            self.arbitrary_choices += 1;
-            block.tail = self.order_by(&block.order)?;
-            block.tail.extend(limit.map(|rows| format!(" limit {rows}")));
-            block.tail.extend(offset.map(|rows| format!(" offset {rows}")));
+            self.reasons_to_store += 1;
+            block.clauses.order = self.order_by(&block.order, false)?;
+            block.clauses.limit = limit;
+            block.clauses.offset = offset;
         }
         Ok(())
     }

@@ -1,70 +1,78 @@
 //! Translates set operations and the queries of `with`.
 
+use std::sync::Arc;
+
 use breccia_postgres_values::{Error, Result, Scalar, Type, Value};
 
 use super::Translator;
-use super::block::{Block, Sql};
+use super::algebra::{Operator, Plan, Term};
+use super::block::{Block, Typed};
 use super::form::Form;
 use super::query::Rows;
 use crate::tree::{Body, Column, Cte, CteId, Expr, Query, SetOperation, SetOperator, SortKey};
 
-/// A query that can be read in `from`.
-#[derive(Clone)]
+/// The name and form of an output.
+type Field = (String, Form);
+
+/// A query of `with`.
+#[derive(Clone, Default)]
 pub(super) struct NamedRows {
-    /// The name of a `with` query, or a subquery in parentheses.
-    source: String,
-    /// The unqualified names of the outputs, followed by those of the keys in `order`.
-    columns: Vec<Sql>,
+    number: u32,
+    /// The outputs, followed by the keys in `order`.
+    fields: Vec<Field>,
     order: Vec<SortKey>,
+    /// The number of recursive queries around the definition.
+    recursions: usize,
+    /// Whether the rows are stored if they are read more than once.
+    runs_once: bool,
+    is_read: bool,
 }
 
 impl Translator<'_> {
-    /// Returns the `with` clause and a space, or nothing.
-    pub(super) fn with(&mut self, ctes: &[Cte]) -> Result<String> {
+    /// Translates the queries of `with`, and returns them with their numbers.
+    pub(super) fn with(&mut self, ctes: &[Cte]) -> Result<Vec<(u32, Plan)>> {
         let mut definitions = Vec::new();
         for cte in ctes {
-            // No table has a space in its name.
-            let name = format!("\"{}\"", self.name("with "));
-            let text = match &cte.query.body {
-                Body::SetOperation(union) if cte.is_recursive => self.recursive(cte, union, &name),
-                _ => self.cte(cte, &name),
+            self.generated += 1;
+            let mut named = NamedRows {
+                number: self.generated,
+                recursions: self.recursions,
+                ..NamedRows::default()
+            };
+            let reasons_before = self.reasons_to_store;
+            let plan = match &cte.query.body {
+                Body::SetOperation(union) if cte.is_recursive => {
+                    self.recursive(cte, union, &mut named)
+                }
+                _ => self.cte(cte, &mut named),
             }?;
-            definitions.push(format!("{name} as ({text})"));
+            named.runs_once = self.reasons_to_store > reasons_before;
+            definitions.push((named.number, plan));
+            self.ctes.insert(cte.id, named);
         }
-        if definitions.is_empty() {
-            return Ok(String::new());
-        }
-        let recursive = if ctes.iter().any(|cte| cte.is_recursive) { "recursive " } else { "" };
-        Ok(format!("with {recursive}{} ", definitions.join(", ")))
+        Ok(definitions)
     }
 
-    fn cte(&mut self, cte: &Cte, name: &str) -> Result<String> {
-        let choices_before = self.arbitrary_choices;
-        let repeats_before = self.repeated_reads;
+    fn cte(&mut self, cte: &Cte, named: &mut NamedRows) -> Result<Plan> {
         let Rows { block, targets } = self.rows(&cte.query)?;
-        let mut columns = Vec::new();
         let mut list = Vec::new();
         for expr in targets.iter().chain(block.order.iter().map(|key| &key.expr)) {
-            let Sql { text, form } = self.expr(expr)?;
-            let column = self.name("_c");
-            list.push(format!("{text} as {column}"));
-            columns.push(Sql { text: column, form });
+            let Typed { term, form } = self.expr(expr)?;
+            let name = self.name("_c");
+            list.push((term, Some(name.clone())));
+            named.fields.push((name, form));
         }
-        // All readers must see the same rows. They must also share a query that repeats another,
-        // or a chain of such queries would double the plan at each step.
-        if self.arbitrary_choices > choices_before || self.repeated_reads > repeats_before {
-            // The engine stores only volatile queries for their readers.
-            list.push(format!("random() as {}", self.name("_c")));
-        }
-        let text = block.select(&list)?;
-        self.ctes
-            .insert(cte.id, NamedRows { source: name.to_owned(), columns, order: block.order });
-        Ok(text)
+        named.order.clone_from(&block.order);
+        block.select(list)
     }
 
-    fn recursive(&mut self, cte: &Cte, union: &SetOperation, name: &str) -> Result<String> {
+    fn recursive(
+        &mut self,
+        cte: &Cte,
+        union: &SetOperation,
+        named: &mut NamedRows,
+    ) -> Result<Plan> {
         use Scalar::{Bpchar, Interval, Jsonb, Numeric, Record};
-        let mut columns = Vec::new();
         for output in &cte.query.outputs {
             // Equal values of these types can have different encodings.
             if !union.is_all
@@ -75,50 +83,63 @@ impl Translator<'_> {
                     Error::unsupported(feature).with_hint("Use UNION ALL, or cast the column.")
                 );
             }
-            columns.push(Sql { text: self.name("_c"), form: Form::of(output.ty) });
+            named.fields.push((self.name("_c"), Form::of(output.ty)));
         }
         if !cte.query.ctes.is_empty() {
             return Err(Error::unsupported("WITH at the start of a recursive query over tables"));
         }
-        let named =
-            NamedRows { source: name.to_owned(), columns: columns.clone(), order: Vec::new() };
-        self.ctes.insert(cte.id, named);
-        let mut terms = Vec::new();
-        for term in [&union.left, &union.right] {
-            let rows = self.rows(term)?;
-            terms.push(self.term(&rows, &columns)?);
-        }
-        Ok(terms.join(if union.is_all { " union all " } else { " union " }))
+        self.recursions += 1;
+        self.ctes.insert(cte.id, NamedRows { recursions: self.recursions, ..named.clone() });
+        let mut term = |query| self.rows(query).and_then(|rows| self.term(&rows, &named.fields));
+        let terms = Arc::new([term(&union.left)?, term(&union.right)?]);
+        self.recursions -= 1;
+        Ok(Plan::Recursion { number: named.number, terms, is_all: union.is_all })
     }
 
-    /// Returns an operand of a union, whose outputs have these names and forms.
-    fn term(&mut self, rows: &Rows, columns: &[Sql]) -> Result<String> {
+    /// Returns an operand of a union with these outputs.
+    fn term(&mut self, rows: &Rows, fields: &[Field]) -> Result<Plan> {
         let mut list = Vec::new();
-        for (target, column) in rows.targets.iter().zip(columns) {
-            list.push(format!("{} as {}", self.expr_in(target, column.form)?, column.text));
+        for (target, (name, form)) in rows.targets.iter().zip(fields) {
+            list.push((self.expr_in(target, *form)?, Some(name.clone())));
         }
-        Ok(format!("({})", rows.block.select(&list)?))
+        rows.block.select(list)
     }
 
     pub(super) fn read_cte(&mut self, id: CteId, columns: &[Column]) -> Result<Block> {
-        self.repeated_reads += usize::from(!self.read_ctes.insert(id));
-        let named =
-            self.ctes.get(&id).ok_or_else(|| Error::internal("a WITH query is out of scope"))?;
-        Ok(self.read(named.clone(), columns))
+        let named = self
+            .ctes
+            .get_mut(&id)
+            .ok_or_else(|| Error::internal("a WITH query is out of scope"))?;
+        let was_read = std::mem::replace(&mut named.is_read, true);
+        if named.runs_once && (was_read || self.recursions > named.recursions) {
+            self.stored.insert(named.number);
+        }
+        self.reasons_to_store += usize::from(was_read || named.runs_once);
+        let NamedRows { number, fields, order, .. } = named.clone();
+        Ok(self.read(Plan::Read(number), fields, order, columns))
     }
 
-    fn read(&mut self, named: NamedRows, outputs: &[Column]) -> Block {
+    fn read(
+        &mut self,
+        rows: Plan,
+        fields: Vec<Field>,
+        order: Vec<SortKey>,
+        outputs: &[Column],
+    ) -> Block {
         let table = self.name("t");
-        let from = Some(format!("{} {table}", named.source));
-        let mut block = Block { from, order: named.order, ..Block::default() };
+        let mut block = Block { order, ..Block::over(&table, rows) };
         let mut columns = outputs.to_vec();
         for key in &mut block.order {
             let column = self.column(key.expr.ty);
             key.expr = column.into();
             columns.push(column);
         }
-        for (column, Sql { text, form }) in columns.iter().zip(named.columns) {
-            self.bind(&mut block, column.id, Sql { text: format!("{table}.{text}"), form });
+        for (column, (name, form)) in columns.iter().zip(fields) {
+            self.bind(
+                &mut block,
+                column.id,
+                Typed { term: Term::Column(table.clone(), name), form },
+            );
         }
         block
     }
@@ -152,25 +173,26 @@ impl Translator<'_> {
             let copy = self.rank(&mut rows.block, "row_number", &rows.targets)?;
             rows.targets.push(copy.into());
         }
-        let side = self.expr(&rows.targets.remove(0))?.text;
-        let last = u8::from(operation.operator == SetOperator::Intersect);
-        self.distinct(&mut rows, Some(format!("min({side}) = 0 and max({side}) = {last}")))?;
+        let side = self.expr(&rows.targets.remove(0))?.term;
+        let last = i64::from(operation.operator == SetOperator::Intersect);
+        let tests = [("min", 0), ("max", last)].map(|(name, wanted)| {
+            Term::call(name, vec![side.clone()], None).infix("=", Term::int(wanted))
+        });
+        self.distinct(&mut rows, Some(Term::Apply(Operator::And, tests.into())))?;
         Ok(rows)
     }
 
     pub(super) fn union_all(&mut self, terms: &[Rows]) -> Result<Rows> {
         let mut outputs = Vec::new();
-        let mut columns = Vec::new();
+        let mut fields = Vec::new();
         for (at, first) in terms.iter().take(1).flat_map(|term| &term.targets).enumerate() {
             let mut forms = terms.iter().map(|term| Some(self.native(term.targets.get(at)?)?.form));
             let shared = forms.next().flatten().filter(|own| forms.all(|form| form == Some(*own)));
-            columns.push(Sql { text: self.name("_c"), form: shared.unwrap_or(Form::of(first.ty)) });
+            fields.push((self.name("_c"), shared.unwrap_or(Form::of(first.ty))));
             outputs.push(self.column(first.ty));
         }
-        let texts =
-            terms.iter().map(|term| self.term(term, &columns)).collect::<Result<Vec<_>>>()?;
-        let source = format!("({})", texts.join(" union all "));
-        let block = self.read(NamedRows { source, columns, order: Vec::new() }, &outputs);
+        let inputs = terms.iter().map(|term| self.term(term, &fields)).collect::<Result<_>>()?;
+        let block = self.read(Plan::Union(inputs), fields, Vec::new(), &outputs);
         Ok(Rows { block, targets: outputs.into_iter().map(Expr::from).collect() })
     }
 }

@@ -1,11 +1,14 @@
 //! Translates the sources of rows: tables, joins, set-returning functions and constant rows.
 
+use std::sync::Arc;
+
 use breccia_postgres_values::{Error, Result, Type, Value};
 
-use super::block::{Block, Item, Sql};
+use super::algebra::{self, Literal, Operator, Plan, Scan, Term, View};
+use super::block::{Block, Item, Typed};
 use super::fold::constant;
 use super::form::{Form, padding};
-use super::literal::{identifier, quoted, spell};
+use super::literal::literal;
 use super::program::{Generator, Operation};
 use super::query::{Rows, required_constant};
 use super::{DOCUMENT, Translator, VALUE};
@@ -47,36 +50,30 @@ impl Translator<'_> {
         names: &[String],
         own_alias: Option<&str>,
     ) -> Result<Block> {
-        let source = match view {
-            TableView::Current | TableView::Previous => identifier(&table.name),
-            TableView::Versions => format!("versions({})", quoted(&table.name)),
-            TableView::States => format!("states({})", quoted(&table.name)),
-            TableView::Members => format!("members({})", quoted(&table.name)),
-            TableView::AsOf(time) => {
-                let time = spell(required_constant(time, "as_of")?, Form::Timestamp);
-                let invalid =
-                    || Error::invalid_parameter("as_of needs a time in the years 1 to 9999");
-                format!("as_of({}, '{}')", quoted(&table.name), time.ok_or_else(invalid)?)
-            }
+        let needs_value = |column: &Column| column.ty == Type::JSONB && table.schema.is_none();
+        let mut read = Vec::from_iter(columns.iter().zip(names));
+        read.retain(|(column, _)| self.used.contains(&column.id));
+        let scan = Scan {
+            table: table.name.clone(),
+            view: view_of(view)?,
+            columns: read.iter().map(|&(_, name)| name.clone()).collect(),
+            alias: own_alias.map(str::to_owned),
         };
         let alias = self.name("t");
-        self.aliases.extend(own_alias.map(|own| (alias.clone(), own.to_owned())));
-        let mut block = Block { from: Some(format!("{source} {alias}")), ..Block::default() };
-        let needs_value = |column: &Column| column.ty == Type::JSONB && table.schema.is_none();
-        for (column, name) in columns.iter().zip(names) {
-            if !self.used.contains(&column.id) {
-                continue;
-            }
-            let mut text = format!("{alias}.{}", identifier(name));
+        let mut block = Block::over(&alias, Plan::Scan(Arc::new(scan)));
+        for (column, name) in read {
+            let mut term = Term::Column(alias.clone(), name.clone());
             if needs_value(column) {
-                text = format!("{DOCUMENT}({text}, {alias}.{VALUE}, {})", quoted(name));
+                let row = Term::Column(alias.clone(), VALUE.to_owned());
+                let name = Term::Literal(Literal::Text(name.as_str().into()));
+                term = Term::function(DOCUMENT, [term, row, name]);
             }
-            let sql = if *view == TableView::States && column.ty == Type::BYTEA {
-                Sql { text, form: Form::Encoded }
+            let value = if *view == TableView::States && column.ty == Type::BYTEA {
+                Typed { term, form: Form::Encoded }
             } else {
-                self.stored(text, *column)?
+                self.stored(term, *column)?
             };
-            self.bind(&mut block, column.id, sql);
+            self.bind(&mut block, column.id, value);
         }
         if columns.iter().any(|it| needs_value(it) && self.used.contains(&it.id)) {
             // Otherwise, the shards would send whole values to a join or a window.
@@ -85,19 +82,19 @@ impl Translator<'_> {
         Ok(block)
     }
 
-    /// Returns the values of a table's column, which the engine reads with `text`.
-    fn stored(&mut self, text: String, column: Column) -> Result<Sql> {
-        let stored = Sql { text, form: Form::stored(column) };
+    /// Returns the values of a table's column, which the engine reads with `term`.
+    fn stored(&mut self, term: Term, column: Column) -> Result<Typed> {
+        let stored = Typed { term, form: Form::stored(column) };
         if column.ty == Type::FLOAT4 {
             let form = Form::Float;
-            return Ok(Sql { text: self.convert(stored, column.ty, form)?, form });
+            return Ok(Typed { term: self.convert(stored, column.ty, form)?, form });
         }
         let Some(modifier) = padding(column) else { return Ok(stored) };
         let operand = Box::new(self.embed(stored.clone(), column.ty));
         let mut cast = Expr::new(ExprKind::Cast(operand), column.ty);
         cast.modifier = modifier;
         let padded = self.expr(&cast)?;
-        self.unpadded.insert(padded.text.clone(), stored);
+        self.unpadded.insert(padded.term.clone(), stored);
         Ok(padded)
     }
 
@@ -114,22 +111,15 @@ impl Translator<'_> {
             return Ok(left);
         }
         let outer = columns_read(&join.right, &left);
-        let lateral = if outer.is_empty() { "" } else { "lateral " };
+        let is_lateral = !outer.is_empty();
         let right = self.right_operand(&join.right, outer)?;
-        let kind = match join.kind {
-            JoinKind::Inner if condition.is_none() => "cross",
-            JoinKind::Inner => "inner",
-            JoinKind::Left => "left",
-            JoinKind::Right => "right",
-            JoinKind::Full => "full",
-        };
-        let from = left.from.get_or_insert_default();
-        *from += &format!(" {kind} join {lateral}{}", right.from.unwrap_or_default());
-        match condition {
-            Some(condition) => from.extend([" on ", &self.expr(condition)?.text]),
-            None if join.kind == JoinKind::Inner => {}
-            None => *from += " on true",
-        }
+        left.clauses.from = Plan::Join(Arc::new(algebra::Join {
+            kind: join.kind,
+            left: left.clauses.from,
+            right: right.clauses.from,
+            is_lateral,
+            condition: condition.map(|it| self.expr(it)).transpose()?.map(|it| it.term),
+        }));
         left.columns.extend(right.columns);
         Ok(left)
     }
@@ -137,7 +127,7 @@ impl Translator<'_> {
     /// Translates a side of a join, which cannot have a `where` of its own.
     fn operand(&mut self, source: &Source) -> Result<Block> {
         let mut block = self.source(source)?;
-        if !block.filters.is_empty() {
+        if !block.clauses.filters.is_empty() {
             self.extend(&mut block, Vec::new())?;
         }
         Ok(block)
@@ -190,20 +180,20 @@ impl Translator<'_> {
         let list =
             self.program(Operation::Generate { generators, keeps_empty }, arguments, Form::List)?;
         let columns = calls.iter().flat_map(|call| call.columns.iter().copied()).chain(ordinality);
-        self.unnest(block, &list, &Vec::from_iter(columns))
+        self.unnest(block, list, &Vec::from_iter(columns))
     }
 
-    fn unnest(&mut self, block: &mut Block, list: &Sql, columns: &[Column]) -> Result<()> {
+    fn unnest(&mut self, block: &mut Block, list: Typed, columns: &[Column]) -> Result<()> {
         let row = self.column(PACKED);
-        let sql = Sql { text: format!("unnest({})", list.text), form: Form::Encoded };
-        self.extend(block, vec![Item { id: row.id, sql }])?;
+        let value = Typed { term: list.term.apply(Operator::Unnest), form: Form::Encoded };
+        self.extend(block, vec![Item { id: row.id, value }])?;
         block.columns.retain(|id| *id != row.id);
         let mut items = Vec::new();
         for (position, column) in (1..).zip(columns) {
             if self.used.contains(&column.id) {
                 let index = Box::new(Expr::constant(Value::Int(position), Type::INT4));
                 let field = ExprKind::Subscript { array: Box::new(row.into()), index };
-                items.push(Item { id: column.id, sql: self.expr(&Expr::new(field, column.ty))? });
+                items.push(Item { id: column.id, value: self.expr(&Expr::new(field, column.ty))? });
             }
         }
         self.extend(block, items)
@@ -237,9 +227,28 @@ impl Translator<'_> {
     fn constant_rows(&mut self, rows: Vec<Value>, columns: &[Column]) -> Result<Block> {
         let list = self.program(Operation::Rows(rows), Vec::new(), Form::List)?;
         let mut block = Block::default();
-        self.unnest(&mut block, &list, columns)?;
+        self.unnest(&mut block, list, columns)?;
         Ok(block)
     }
+}
+
+fn view_of(view: &TableView) -> Result<View> {
+    Ok(match view {
+        TableView::Current | TableView::Previous => View::Current,
+        TableView::Versions => View::Versions,
+        TableView::States => View::States,
+        TableView::Members => View::Members,
+        TableView::AsOf(time) => {
+            match literal(required_constant(time, "as_of")?, Form::Timestamp) {
+                Some(Literal::Timestamp(micros)) => View::AsOf(micros),
+                _ => {
+                    return Err(Error::invalid_parameter(
+                        "as_of needs a time in the years 1 to 9999",
+                    ));
+                }
+            }
+        }
+    })
 }
 
 /// Returns the columns of a block that a source reads.

@@ -3,11 +3,12 @@
 use breccia_postgres_values::{Body, Error, Interval, Result, SqlState, Type, Value};
 
 use super::Translator;
-use super::block::{Block, Item, Sql, distinct_list};
+use super::algebra::{Bound, Literal, Operator, Term, Window};
+use super::block::{Block, Item, Typed, without_repeats};
 use super::fold::constant;
-use super::form::Form;
+use super::form::{Form, PRECISION_MAX};
 use super::grouping::{absorb_filter, is_plain};
-use super::literal::DAY_MICROS;
+use super::literal::{DAY_MICROS, literal};
 use super::program::Operation;
 use super::query::required_constant;
 use crate::tree::{Aggregate, Column, Expr, FrameBound, FrameUnit, SortKey, WindowCall};
@@ -25,10 +26,10 @@ impl Translator<'_> {
         partition: &[Expr],
     ) -> Result<Column> {
         let window = self.window(partition, &block.order)?;
-        let sql =
-            Sql { text: Form::Int.cast(&format!("{function}() over ({window})")), form: Form::Int };
+        let term = Term::call(function, Vec::new(), Some(&window)).cast(Form::Int);
+        let value = Typed { term, form: Form::Int };
         let column = self.column(Type::INT8);
-        self.extend(block, vec![Item { id: column.id, sql }])?;
+        self.extend(block, vec![Item { id: column.id, value }])?;
         Ok(column)
     }
 
@@ -54,13 +55,12 @@ impl Translator<'_> {
         self.compute(block, inputs)?;
         let mut items = Vec::new();
         for call in &calls {
-            let window = self.window(&call.partition_by, &call.order_by)?;
-            let over = format!(" over ({window} {})", self.frame(call)?);
-            let sql = match call.routine.body {
+            let over = self.framed(call)?;
+            let value = match call.routine.body {
                 Body::Window => self.window_function(call, &over)?,
-                _ => self.aggregate(&as_aggregate(call), &over)?,
+                _ => self.aggregate(&as_aggregate(call), Some(&over))?,
             };
-            items.push(Item { id: call.column.id, sql });
+            items.push(Item { id: call.column.id, value });
         }
         self.extend(block, items)
     }
@@ -82,33 +82,34 @@ impl Translator<'_> {
         Ok(())
     }
 
-    fn window(&mut self, partition: &[Expr], order: &[SortKey]) -> Result<String> {
-        self.arbitrary_choices += 1;
-        let keys = partition.iter().map(|key| Ok(self.key(key)?.text)).collect::<Result<_>>()?;
-        let clause = if partition.is_empty() { "" } else { "partition by " };
-        Ok(format!("{clause}{}{}", distinct_list(keys), self.order_by(order)?))
+    /// Returns a window whose frame ends at the current row.
+    fn window(&mut self, partition: &[Expr], order: &[SortKey]) -> Result<Window> {
+        self.reasons_to_store += 1;
+        let keys = partition.iter().map(|key| Ok(self.key(key)?.with_one_zero()));
+        Ok(Window {
+            partition: without_repeats(keys.collect::<Result<_>>()?),
+            order: self.order_by(order, true)?,
+            unit: FrameUnit::Rows,
+            bounds: [Bound::Preceding(None), Bound::CurrentRow],
+        })
     }
 
-    fn frame(&mut self, call: &WindowCall) -> Result<String> {
-        let unit = match call.frame.unit {
-            FrameUnit::Rows => "rows",
-            FrameUnit::Range => "range",
-            FrameUnit::Groups => "groups",
-        };
-        let form = match call.order_by.first() {
-            Some(key) if call.frame.unit == FrameUnit::Range => {
-                self.check_zone(call, key.expr.ty)?;
-                let form = self.key(&key.expr)?.form;
-                // If a bound overflows, the engine extends the frame to the nulls.
-                if form == Form::Int { Form::WIDE_INT } else { form }
+    fn framed(&mut self, call: &WindowCall) -> Result<Window> {
+        let mut window = self.window(&call.partition_by, &call.order_by)?;
+        let mut form = Form::Int;
+        if let ([key], [order]) = (call.order_by.as_slice(), window.order.as_mut_slice())
+            && call.frame.unit == FrameUnit::Range
+            && offsets(call).next().is_some()
+        {
+            self.check_zone(call, key.expr.ty)?;
+            let own = self.key(&key.expr)?.form;
+            form = widened(own, call);
+            if form != own {
+                order.key = order.key.clone().cast(form);
             }
-            _ => Form::Int,
-        };
-        Ok(format!(
-            "{unit} between {} and {}",
-            bound(&call.frame.start, form)?,
-            bound(&call.frame.end, form)?
-        ))
+        }
+        let bounds = [bound(&call.frame.start, form)?, bound(&call.frame.end, form)?];
+        Ok(Window { unit: call.frame.unit, bounds, ..window })
     }
 
     /// The engine adds days and months in UTC.
@@ -125,53 +126,73 @@ impl Translator<'_> {
         Ok(())
     }
 
-    fn window_function(&mut self, call: &WindowCall, over: &str) -> Result<Sql> {
+    fn window_function(&mut self, call: &WindowCall, over: &Window) -> Result<Typed> {
         let name = call.routine.name;
         let form = Form::of(call.column.ty);
         let count = call.arguments.get(usize::from(name != "ntile"));
         let count =
             count.map(|it| required_constant(it, &format!("the integer argument of {name}")));
         let Value::Int(count) = *count.unwrap_or(Ok(&Value::Int(1)))? else {
-            return Ok(Sql { text: form.cast("null"), form });
+            return Ok(Typed { term: Term::Literal(Literal::Null(form)), form });
         };
         let invalid =
             |state| Err(Error::new(state, format!("argument of {name} must be greater than zero")));
-        let text = match (name, call.arguments.as_slice()) {
+        let apply = |arguments| Term::call(name, arguments, Some(over));
+        let term = match (name, call.arguments.as_slice()) {
             ("ntile", _) if count < 1 => {
                 return invalid(SqlState::INVALID_ARGUMENT_FOR_NTILE_FUNCTION);
             }
             ("nth_value", _) if count < 1 => {
                 return invalid(SqlState::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION);
             }
-            ("ntile", _) => form.cast(&format!("ntile({count}){over}")),
-            (_, []) => form.cast(&format!("{name}(){over}")),
+            ("ntile", _) => apply(vec![Term::int(count)]).cast(form),
+            (_, []) => apply(Vec::new()).cast(form),
             // The engine accepts only constants as defaults.
-            (_, [value, _, default]) => format!(
-                "case when {name}(true, {count}){over} then {name}({}, {count}){over} else {} end",
-                self.expr_in(value, form)?,
-                self.expr_in(default, form)?,
-            ),
+            (_, [value, _, default]) => {
+                let has_row = apply(vec![Term::TRUE, Term::int(count)]);
+                let found = apply(vec![self.expr_in(value, form)?, Term::int(count)]);
+                Term::Apply(Operator::Case, vec![has_row, found, self.expr_in(default, form)?])
+            }
             (_, [value, rest @ ..]) => {
-                let Sql { text, form } = self.expr(value)?;
-                let count = if rest.is_empty() { String::new() } else { format!(", {count}") };
-                return Ok(Sql { text: format!("{name}({text}{count}){over}"), form });
+                let Typed { term, form } = self.expr(value)?;
+                let arguments = [term].into_iter().chain(rest.first().map(|_| Term::int(count)));
+                return Ok(Typed { term: apply(arguments.collect()), form });
             }
         };
-        Ok(Sql { text, form })
+        Ok(Typed { term, form })
     }
+}
+
+/// Returns the constant offsets of a frame.
+fn offsets(call: &WindowCall) -> impl Iterator<Item = &Value> {
+    [&call.frame.start, &call.frame.end].into_iter().filter_map(|bound| match bound {
+        FrameBound::Preceding(distance) | FrameBound::Following(distance) => constant(distance),
+        _ => None,
+    })
 }
 
 /// Returns the offsets of a frame that are intervals.
 fn intervals(call: &WindowCall) -> Vec<Interval> {
-    let mut spans = Vec::new();
-    for bound in [&call.frame.start, &call.frame.end] {
-        if let FrameBound::Preceding(distance) | FrameBound::Following(distance) = bound
-            && let Some(Value::Interval(span)) = constant(distance)
-        {
-            spans.push(*span);
+    let span = |offset: &Value| if let Value::Interval(span) = offset { Some(*span) } else { None };
+    offsets(call).filter_map(span).collect()
+}
+
+/// Returns the form in which a sort key can hold the bounds of a frame. If a bound overflows, the
+/// engine extends the frame to the nulls.
+fn widened(key: Form, call: &WindowCall) -> Form {
+    let places = |offset: &Value| match offset {
+        Value::Numeric(number) => u8::try_from(number.scale()).unwrap_or(u8::MAX),
+        _ => 0,
+    };
+    match key {
+        Form::Int => Form::Decimal { precision: PRECISION_MAX, scale: 0 },
+        Form::Decimal { scale, .. } => {
+            let scale = offsets(call).map(places).fold(scale, u8::max).min(PRECISION_MAX);
+            Form::Decimal { precision: PRECISION_MAX, scale }
         }
+        Form::Date => Form::Timestamp,
+        _ => key,
     }
-    spans
 }
 
 /// Returns the sort key of a row, unless adding the offset of a frame to it could overflow.
@@ -221,18 +242,19 @@ fn as_aggregate(call: &WindowCall) -> Aggregate {
     }
 }
 
-fn bound(bound: &FrameBound, key: Form) -> Result<String> {
+fn bound(bound: &FrameBound, key: Form) -> Result<Bound> {
     Ok(match bound {
-        FrameBound::UnboundedPreceding => "unbounded preceding".to_owned(),
-        FrameBound::Preceding(distance) => offset(distance, key)? + " preceding",
-        FrameBound::CurrentRow => "current row".to_owned(),
-        FrameBound::Following(distance) => offset(distance, key)? + " following",
-        FrameBound::UnboundedFollowing => "unbounded following".to_owned(),
+        FrameBound::UnboundedPreceding => Bound::Preceding(None),
+        FrameBound::Preceding(distance) => Bound::Preceding(Some(offset(distance, key)?)),
+        FrameBound::CurrentRow => Bound::CurrentRow,
+        FrameBound::Following(distance) => Bound::Following(Some(offset(distance, key)?)),
+        FrameBound::UnboundedFollowing => Bound::Following(None),
     })
 }
 
-fn offset(distance: &Expr, key: Form) -> Result<String> {
-    let text = match required_constant(distance, "the offset of a frame")? {
+fn offset(distance: &Expr, key: Form) -> Result<Literal> {
+    let value = required_constant(distance, "the offset of a frame")?;
+    let (is_negative, offset) = match value {
         Value::Null => {
             return Err(Error::new(
                 SqlState::NULL_VALUE_NOT_ALLOWED,
@@ -244,25 +266,21 @@ fn offset(distance: &Expr, key: Form) -> Result<String> {
                 "a RANGE offset from a time, an interval or a computed numeric",
             ));
         }
-        // The fraction makes the engine convert the key to its widest decimal.
-        Value::Int(span) if key == Form::WIDE_INT => (*span >= 0).then(|| format!("{span}.0")),
-        Value::Int(rows) => (*rows >= 0).then(|| rows.to_string()),
+        Value::Int(rows) if key == Form::Int => (*rows < 0, Some(Literal::Int(*rows))),
+        Value::Int(span) => (*span < 0, Some(Literal::Decimal((*span).into(), PRECISION_MAX, 0))),
         Value::Float(number) if number.is_finite() => {
-            (*number >= 0.0).then(|| format!("{:e}", number.abs()))
+            (*number < 0.0, Some(Literal::Float(number.abs().to_bits())))
         }
-        Value::Numeric(number) if number.is_finite() => {
-            (!number.is_negative()).then(|| number.to_string())
-        }
+        Value::Numeric(number) if number.is_finite() => (number.is_negative(), literal(value, key)),
         Value::Interval(span @ Interval { months, days, micros }) if span.is_finite() => {
-            (span.length() >= 0)
-                .then(|| format!("interval '{months} months {days} days {micros} microseconds'"))
+            let nanos = micros.checked_mul(1_000);
+            (span.length() < 0, nanos.map(|nanos| Literal::Interval(*months, *days, nanos)))
         }
         _ => return Err(Error::unsupported("a RANGE offset that is not finite")),
     };
-    text.ok_or_else(|| {
-        Error::new(
-            SqlState::INVALID_PRECEDING_OR_FOLLOWING_SIZE,
-            "frame offset must not be negative",
-        )
-    })
+    if is_negative {
+        let state = SqlState::INVALID_PRECEDING_OR_FOLLOWING_SIZE;
+        return Err(Error::new(state, "frame offset must not be negative"));
+    }
+    offset.ok_or_else(|| Error::unsupported("a RANGE offset with this many digits"))
 }

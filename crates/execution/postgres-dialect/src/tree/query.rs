@@ -261,7 +261,7 @@ pub struct Frame {
 }
 
 /// The units of a frame's bounds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FrameUnit {
     /// Offsets are `int8` numbers of rows.
     Rows,
@@ -394,7 +394,7 @@ pub struct Join {
 }
 
 /// The kinds of [`Join`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum JoinKind {
     /// Returns only matches.
     Inner,

@@ -14,7 +14,6 @@ pub(super) mod lists;
 mod numerals;
 mod operands;
 mod plan;
-mod unordered;
 
 use std::sync::Arc;
 

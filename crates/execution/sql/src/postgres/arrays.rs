@@ -64,9 +64,13 @@ fn read(array: &dyn Array, ty: Type, at: usize) -> Result<Value> {
     }
 }
 
-/// Returns the type of the arrays that [`collect`] builds.
+/// Returns the type of the arrays that hold a form.
 pub(super) fn data_type(form: Form) -> DataType {
-    collect(form, &[]).data_type().clone()
+    match form {
+        Form::Decimal { precision, scale } => DataType::Decimal128(precision, scale.cast_signed()),
+        Form::Document | Form::Canonical => DataType::Utf8,
+        _ => collect(form, &[]).data_type().clone(),
+    }
 }
 
 /// Builds an array from the results of a program.

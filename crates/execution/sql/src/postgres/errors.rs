@@ -34,7 +34,7 @@ pub fn error_of(error: SqlError) -> Error {
             let message = reason.trim_start_matches("Error during planning: ");
             return Error::new(SqlState::STATEMENT_TOO_COMPLEX, message);
         }
-        // The analyzer has accepted the query, and the position refers to its translation.
+        // The analyzer has accepted the query, so only the engine lacks something.
         SqlError::Invalid { reason, .. } => {
             let unsupported = || {
                 let message = format!("this query is not supported on tables: {reason}");

@@ -23,8 +23,6 @@ use crate::corrections::exact;
 use crate::limits::FUNCTION_BYTES_MAX;
 use crate::memory::scratch::{self, check_cancelled};
 
-/// A translation has up to five nested `select`s for each one that the client wrote.
-const PARSER_DEPTH_MAX: &str = "200";
 /// The number of rows between two checks for cancellation.
 pub(super) const ROWS_PER_CHECK: usize = 16;
 /// A result exists as a value, and in a buffer that grows by doubling.
@@ -33,10 +31,6 @@ const WIDE_INTEGER: DataType = DataType::Decimal128(19, 0);
 
 /// Prepares a session for a translated query with these programs.
 pub(crate) fn register(state: &mut SessionState, programs: &[Arc<Program>]) -> Result<()> {
-    state
-        .config_mut()
-        .options_mut()
-        .set("datafusion.sql_parser.recursion_limit", PARSER_DEPTH_MAX)?;
     register_built_in(state)?;
     for program in programs {
         let function = Function::new(Arc::clone(program));

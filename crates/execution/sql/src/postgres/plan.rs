@@ -3,7 +3,6 @@
 //! The engine knows computed columns only by generated names. The description therefore follows the
 //! columns from the scans upward, and gives each a *label*: the expression that computes it.
 
-mod aliases;
 mod labels;
 mod operators;
 mod scans;
@@ -11,15 +10,13 @@ mod scans;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::explain::{Actual, Node};
 use breccia_postgres_dialect::translate::Program;
+use breccia_postgres_dialect::{Translation, UserTable};
 use datafusion::common::Result;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::scalar_subquery::ScalarSubqueryExec;
 use futures::stream::{self, StreamExt};
-
-pub(crate) use aliases::Aliases;
 
 use crate::error::SqlError;
 use crate::explain::Explain;
@@ -59,7 +56,7 @@ struct Step {
 pub(crate) async fn answer(
     planned: Planned,
     how: Explain,
-    (tables, programs): (&[Arc<UserTable>], &[Arc<Program>]),
+    Translation { tables, programs, .. }: &Translation,
     workers: &Workers,
 ) -> Result<Answer, SqlError> {
     let failed = |error| SqlError::failed(&error);

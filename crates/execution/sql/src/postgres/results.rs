@@ -1,9 +1,10 @@
 //! Turns the answer to a translated query into rows and warnings.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use breccia_postgres_dialect::Translation;
-use breccia_postgres_values::{Error, Result, SqlState, Value};
+use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 use breccia_types::TableId;
 use breccia_types::reduce::Coverage;
 use datafusion::arrow::array::RecordBatch;
@@ -16,7 +17,9 @@ use crate::query::Answer;
 
 /// The output of a query that has not been delivered yet.
 pub(crate) struct Results {
-    translation: Translation,
+    types: Arc<[Type]>,
+    /// The tables whose keys and values end each row.
+    locked_tables: Vec<u32>,
     /// The rest of the current batch.
     batch: Option<RecordBatch>,
     /// The source of further batches.
@@ -29,9 +32,10 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    pub(crate) fn new(translation: Translation, answer: Answer, locker: Option<Overlay>) -> Self {
+    pub(crate) fn new(translation: &Translation, answer: Answer, locker: Option<Overlay>) -> Self {
         Self {
-            translation,
+            types: Arc::clone(&translation.types),
+            locked_tables: translation.locked_tables.clone(),
             batch: None,
             answer: Some(answer),
             warnings: VecDeque::new(),
@@ -90,7 +94,8 @@ impl Results {
 
     /// Converts the first rows of a batch, and keeps the rest.
     fn rows(&mut self, batch: &RecordBatch) -> Result<Vec<Vec<Value>>> {
-        let Translation { types, locked_tables, .. } = &self.translation;
+        let types = &self.types;
+        let locked_tables = &self.locked_tables;
         let mut rows = Vec::new();
         let mut bytes = 0;
         for at in 0..batch.num_rows() {

@@ -13,9 +13,6 @@ pub(super) fn with_previous(
     mut tables: Vec<Arc<Table>>,
     is_named: impl Fn(&str) -> bool,
 ) -> Result<Vec<Arc<Table>>, RequestError> {
-    if !is_named(PREVIOUS_SUFFIX) {
-        return Ok(tables);
-    }
     for (copy, _) in
         node.replacements().previous_copies().into_iter().filter(|(copy, _)| is_named(&copy.name))
     {

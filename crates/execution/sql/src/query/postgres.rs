@@ -3,15 +3,20 @@
 use std::sync::Arc;
 
 use breccia_postgres_dialect::Translation;
-use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_postgres_values::Result;
+use breccia_types::Table;
+
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
-use super::{Asked, Sql};
-use crate::nesting;
+use super::{Asked, Planned, Request, Sql, detached};
+use crate::admission::Turn;
+use crate::explain::Explain;
+use crate::memory::Role;
 use crate::overlay::Overlay;
-use crate::postgres::plan::Aliases;
 use crate::postgres::results::Results;
-use crate::postgres::{Event, Mode, error_of, with_advice};
+use crate::postgres::{Event, Mode, check_tables, error_of, lower, register, with_advice};
+use crate::session;
+use crate::typed::Schemas;
 
 impl Sql {
     /// Returns a copy whose queries run inside a transaction: they see its rows, and record the
@@ -52,26 +57,39 @@ impl Sql {
         self.check_available().await?;
         let locker =
             self.overlay.as_ref().filter(|_| !translation.locked_tables.is_empty()).cloned();
-        let prefix = match mode {
-            Mode::Rows => "",
-            Mode::Explain => "explain ",
-            Mode::ExplainAnalyze => "explain analyze ",
+        let explain = match mode {
+            Mode::Rows => None,
+            Mode::Explain => Some(Explain::Plan),
+            Mode::ExplainAnalyze => Some(Explain::Analyze),
         };
-        let sql = format!("{prefix}{}", translation.sql);
-        nesting::check_translated(&sql).map_err(|error| {
-            Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the query is too complex")
-                .with_detail(format!("After its translation, {error}."))
-        })?;
-        let engine = Self {
-            programs: Some(Arc::clone(&translation.programs)),
-            described_tables: translation.tables.clone(),
-            tries_short_path: false,
-            aliases: (mode != Mode::Rows).then(|| Arc::new(Aliases(translation.aliases.clone()))),
-            ..self
+        let translation = Arc::new(translation);
+        let request = Request {
+            sql: String::new(),
+            translated: Some((Arc::clone(&translation), explain)),
+            parameters: Vec::new(),
+            account: self.memory.account(Role::Query, asked.within),
+            asked,
+            meter: Arc::default(),
+            schemas: Schemas::new(),
         };
-        let meter = Arc::default();
-        let answer = engine.query_with(&sql, Vec::new(), &asked, &meter).await.map_err(error_of)?;
-        Ok(Results::new(translation, answer, locker))
+        let answer = detached(self.start_restartable(request)).await.map_err(error_of)?;
+        Ok(Results::new(&translation, answer, locker))
+    }
+
+    pub(super) fn plan_translated(
+        &self,
+        request: &Request,
+        translation: &Translation,
+        tables: &[Arc<Table>],
+        turn: Turn,
+    ) -> datafusion::common::Result<Planned> {
+        check_tables(&translation.tables, tables, &request.schemas)?;
+        let mut state = session::open_for_plans(self.aggregates(), self.node.clock().now())?;
+        register(&mut state, &translation.programs)?;
+        state.config_mut().set_extension(Arc::new(self.sampler(request)));
+        let logical = lower(translation, &state, tables, &request.schemas)?;
+        let plan = session::plan_logical(&mut state, &logical)?;
+        self.divide(request, (&plan, &state), turn)
     }
 }
 

@@ -167,7 +167,10 @@ impl Database for MockNode {
                 |&ty| text::parse(&number.to_string(), ty, &Default::default()).unwrap_or_default();
             Ok(QueryEvent::Rows(vec![translation.types.iter().map(parse).collect()]))
         });
-        let end = match TABLES.into_iter().find(|name| translation.sql.contains(name)) {
+        let end = match TABLES
+            .into_iter()
+            .find(|name| translation.tables.iter().any(|it| it.name == *name))
+        {
             Some("endless") => return rows.boxed(),
             Some("stuck") => return stream::select(rows.take(3), stream::pending()).boxed(),
             Some("broken") => Some(Err(Error::new(SqlState::OUT_OF_MEMORY, "evicted"))),

@@ -15,9 +15,10 @@ use datafusion::logical_expr::{
 };
 
 use super::operands::{LITERAL_SCALE_MAX, Operands, meet, scale_of};
-use super::{dates, frames, unordered};
+use super::{dates, frames};
 use crate::corrections::exact::average_of_decimals;
 use crate::corrections::instants::{CHOOSING, INSTANT, is_comparison};
+use crate::corrections::unordered;
 
 /// The functions, aggregates and window functions that lose no digit of a decimal.
 const EXACT: [&str; 14] = [

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::mem::take;
 use std::sync::Arc;
 
-use breccia_postgres_dialect::translate::WIDEN;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
@@ -56,7 +55,6 @@ fn declares_decimals(plan: &LogicalPlan) -> Result<bool> {
         Expr::Cast(Cast { field, .. }) | Expr::TryCast(TryCast { field, .. }) => {
             Ok(base_type(field.data_type()).is_decimal())
         }
-        Expr::ScalarFunction(call) => Ok(call.func.name() == WIDEN),
         _ => Ok(false),
     };
     let mut is_found = false;

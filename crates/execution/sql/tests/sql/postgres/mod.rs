@@ -328,6 +328,25 @@ async fn a_frame_whose_bound_would_overflow_is_rejected() {
 }
 
 #[tokio::test]
+async fn a_plan_has_limited_numbers_of_joins_unions_and_connectives() {
+    let node = node().await;
+    loaded(&node, "t", "a:integer", [r#"{"a":1}"#]).await;
+    let joins = |count| String::from_iter((0..count).map(|at| format!(" cross join t t{at}")));
+    let unions = |count| " union all select a from t".repeat(count);
+    let alternatives = format!(" and (a = 1{})", " or a = 2".repeat(150));
+    for (query, expected) in [
+        (format!("select count(*) from t{}", joins(8)), "1"),
+        (format!("select count(*) from t{}", joins(65)), "error 54001"),
+        (format!("select count(*) from (select a from t{}) u", unions(64)), "65"),
+        (format!("select count(*) from (select a from t{}) u", unions(65)), "error 54001"),
+        (format!("select a from t where a > 0{}", alternatives.repeat(2)), "1"),
+        (format!("select a from t where a > 0{}", alternatives.repeat(17)), "error 54001"),
+    ] {
+        assert_eq!(answer(&node, &query).await, expected, "{query:.80}");
+    }
+}
+
+#[tokio::test]
 async fn a_binary_key_does_not_hide_its_row_from_a_query_without_columns() {
     let node = node().await;
     let table = loaded(&node, "t", "a:integer", ["{}"]).await;

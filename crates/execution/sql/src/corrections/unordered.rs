@@ -15,7 +15,7 @@ use datafusion::logical_expr::{
 };
 
 /// Wraps the function of a window if DataFusion would derive an order from it.
-pub(super) fn hide_order(function: &mut WindowFunctionDefinition) {
+pub(crate) fn hide_order(function: &mut WindowFunctionDefinition) {
     if let WindowFunctionDefinition::AggregateUDF(inner) = function
         && inner.inner().set_monotonicity(&DataType::UInt64) != SetMonotonicity::NotMonotonic
     {
