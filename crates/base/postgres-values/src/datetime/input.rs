@@ -339,6 +339,9 @@ pub(super) fn number(digits: &str) -> Result<i64, Fault> {
 
 /// The position, from 1, of a full or abbreviated name.
 fn position(names: &[&str], word: &str) -> Option<i64> {
+    let is_long =
+        ["sept", "tues", "weds", "thur", "thurs"].iter().any(|it| it.eq_ignore_ascii_case(word));
+    let word = if is_long { abbreviated(word) } else { word };
     let is_word = |name: &str| name.eq_ignore_ascii_case(word);
     (1..)
         .zip(names)

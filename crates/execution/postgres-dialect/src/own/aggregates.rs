@@ -3,7 +3,9 @@
 //! The engine knows each by the same name. Except for [`FIRST`] and [`LAST`], they skip a row whose
 //! first argument is null, and ignore the order of the rows.
 
-use breccia_postgres_values::{Body, Pattern as P, Routine};
+use breccia_postgres_values::{Body, Error, Pattern as P, Result, Routine, SqlState, Value};
+
+use crate::tree::{Aggregate, ExprKind};
 
 pub(super) const ROUTINES: &[Routine] = &[
     aggregate("median", &[P::FLOAT8], P::FLOAT8),
@@ -37,6 +39,22 @@ const fn aggregate(name: &'static str, arguments: &'static [P], result: P) -> Ro
 
 pub(crate) fn is_analytical(routine: &Routine) -> bool {
     matches!(routine.body, Body::Analytical)
+}
+
+/// Rejects an approximate percentile whose fraction, after folding, is out of range.
+pub(crate) fn check_fraction(call: &Aggregate) -> Result<()> {
+    let position = match call.routine.name {
+        PERCENTILE => 1,
+        WEIGHTED_PERCENTILE => 2,
+        _ => return Ok(()),
+    };
+    match call.arguments.get(position).map(|argument| &argument.kind) {
+        Some(ExprKind::Constant(Value::Float(fraction))) if !(0.0..=1.0).contains(fraction) => {
+            let message = format!("percentile value {fraction} is not between 0 and 1");
+            Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 pub(crate) fn needs_order(routine: &Routine) -> bool {

@@ -13,7 +13,7 @@ use super::form::{Form, PRECISION_MAX};
 use super::program::Operation;
 use super::query::{Rows, required_constant};
 use super::{Translator, WIDEN};
-use crate::own::aggregates::{DEPLOYED, is_analytical, needs_order};
+use crate::own::aggregates::{DEPLOYED, check_fraction, is_analytical, needs_order};
 use crate::tree::{Aggregate, Expr, ExprKind, Grouping, When};
 
 /// The digits that the engine adds to a decimal for its sum.
@@ -194,6 +194,7 @@ impl Translator<'_> {
             }
             _ => (call.routine.name, call.arguments.as_slice()),
         };
+        check_fraction(call)?;
         let mut arguments = Vec::new();
         for operand in operands {
             arguments.push(match (call.routine.name, Form::of(operand.ty)) {

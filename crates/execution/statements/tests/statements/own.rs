@@ -205,6 +205,7 @@ async fn unusual_calls_have_an_answer_or_an_error() {
         select approx_percentile_cont(id, 0.5, 1000) over () from posts limit 1 => 2.5
         select approx_percentile_cont(id, 0.5, 1e15::bigint) from posts => error 0A000
         select approx_percentile_cont_with_weight(id, 1, 0.5, 1001) over () from posts => error 0A000
+        select approx_percentile_cont(id, 2) from posts => error 22003
         select total(distinct id) from posts => error 0A000
         select total(id) over (rows 1 preceding) from posts => error 0A000
         select total(1, 2, 3) from posts => error 42883
