@@ -6,7 +6,7 @@
 breccia_cache=${BRECCIA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/breccia}
 rocksdb_sys_version=0.49.0+11.12.0
 rocksdb_cache=$breccia_cache/rocksdb-$rocksdb_sys_version-lz4-snappy-zstd-v3
-jemalloc_sys_version=0.7.1
+jemalloc_sys_version=0.8.0
 jemalloc_cache=$breccia_cache/jemalloc-$jemalloc_sys_version-v3
 
 # The programs that benchmarks, packages and comparisons use. The Makefile sets PROGRAMS_DIR from PROFILE.

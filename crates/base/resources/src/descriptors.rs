@@ -41,7 +41,7 @@ impl ClientSlot {
     pub fn try_take() -> Option<Self> {
         let share = limit() / 2;
         let one_more = |open: usize| (open < share).then_some(open + 1);
-        let taken = CLIENT_CONNECTIONS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
+        let taken = CLIENT_CONNECTIONS.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
         taken.ok().map(|_| Self(()))
     }
 }

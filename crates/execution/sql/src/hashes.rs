@@ -9,6 +9,8 @@ use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
+use md5::Md5;
+use sha2::{Digest, Sha256};
 
 pub(crate) fn functions() -> [Arc<ScalarUDF>; 2] {
     [Algorithm::Md5, Algorithm::Sha256].map(|algorithm| {
@@ -52,11 +54,8 @@ impl ScalarUDFImpl for HexDigest {
         let [input] = take_function_args(self.name(), call.args)?;
         let input = input.cast_to(&DataType::Binary, None)?.to_array(1)?;
         let hash = |bytes: &[u8]| match self.algorithm {
-            Algorithm::Md5 => {
-                let digest = <md5::Md5 as md5::Digest>::digest(bytes);
-                format!("{:032x}", u128::from_be_bytes(digest.into()))
-            }
-            Algorithm::Sha256 => format!("{:x}", <sha2::Sha256 as sha2::Digest>::digest(bytes)),
+            Algorithm::Md5 => hex::encode(Md5::digest(bytes)),
+            Algorithm::Sha256 => hex::encode(Sha256::digest(bytes)),
         };
         let hashes: StringArray = input.as_binary::<i32>().iter().map(|it| it.map(hash)).collect();
         Ok(ColumnarValue::Array(Arc::new(hashes)))

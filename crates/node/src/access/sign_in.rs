@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use argon2::password_hash::{PasswordHash as Phc, SaltString};
 use argon2::{Argon2, PasswordHasher, PasswordVerifier};
 use breccia_types::RequestError;
 use breccia_types::access::{PasswordHash, TokenId};
@@ -204,14 +203,11 @@ fn read_token(text: &str) -> Option<(TokenId, SecretDigest)> {
 }
 
 pub(super) fn verify(hash: &PasswordHash, password: &str) -> bool {
-    let stored = Phc::new(&hash.0);
-    stored
-        .is_ok_and(|stored| Argon2::default().verify_password(password.as_bytes(), &stored).is_ok())
+    Argon2::default().verify_password(password.as_bytes(), hash.0.as_str()).is_ok()
 }
 
 pub(super) fn hash(password: &str) -> Result<PasswordHash, RequestError> {
-    let salt =
-        SaltString::encode_b64(&rand::random::<[u8; 16]>()).map_err(RequestError::internal)?;
-    let hash = Argon2::default().hash_password(password.as_bytes(), &salt);
+    let salt: [u8; 16] = rand::random();
+    let hash = Argon2::default().hash_password_with_salt(password.as_bytes(), &salt);
     Ok(PasswordHash(hash.map_err(RequestError::internal)?.to_string()))
 }

@@ -87,7 +87,7 @@ impl Scratch {
     fn take(&self, bytes: u64) -> io::Result<()> {
         let allowed = self.allowed_bytes();
         let more = |used: u64| used.checked_add(bytes).filter(|used| *used <= allowed);
-        match self.used_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more) {
+        match self.used_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, more) {
             Ok(_) => Ok(()),
             Err(_) if allowed < self.budget_bytes => {
                 Err(io::Error::new(ErrorKind::StorageFull, "the disk is nearly full"))

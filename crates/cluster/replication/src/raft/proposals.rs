@@ -40,7 +40,7 @@ impl ByteBudget {
             let after = taken.saturating_add(bytes);
             (after <= PROPOSAL_BYTES_WAITING_MAX).then_some(after)
         };
-        self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, fits).is_ok()
+        self.0.try_update(Ordering::AcqRel, Ordering::Acquire, fits).is_ok()
     }
 }
 

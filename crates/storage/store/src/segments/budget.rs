@@ -22,7 +22,7 @@ impl Budget {
     /// Takes `bytes`, or returns `false` and takes nothing if too few are left.
     pub(super) fn take(&self, bytes: usize) -> bool {
         let less = |left: usize| left.checked_sub(bytes);
-        self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
+        self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
     }
 
     pub(super) fn give(&self, bytes: usize) {

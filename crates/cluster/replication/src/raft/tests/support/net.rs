@@ -148,7 +148,7 @@ impl Net {
 
     fn loses_reply(&self) -> bool {
         let fewer = |left: usize| left.checked_sub(1);
-        self.losing.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer).is_ok()
+        self.losing.try_update(Ordering::Relaxed, Ordering::Relaxed, fewer).is_ok()
     }
 
     /// Waits until the link is cut or one of its nodes is another run. `ends` must be read before
