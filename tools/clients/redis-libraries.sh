@@ -64,8 +64,8 @@ if [ "${1:-}" = lint ]; then
   if command -v ruby >/dev/null; then ruby -wc sidekiq_jobs.rb >/dev/null; fi
   cd "$to"
   node_modules/.bin/eslint bullmq_jobs.js node_checks.js
-  exec node_modules/.bin/tsc --allowJs --checkJs --strict --noEmit --skipLibCheck --module node16 \
-    --target es2022 bullmq_jobs.js node_checks.js
+  exec node_modules/.bin/tsc --allowJs --checkJs --strict --noEmit --skipLibCheck --module nodenext \
+    --target esnext --types node bullmq_jobs.js node_checks.js
 fi
 
 if [ $# = 0 ] || [[ " $* " = *" sidekiq "* ]]; then tools/build/setup.sh ruby-sidekiq:sidekiq; fi

@@ -56,7 +56,9 @@ async function redlock() {
 
 async function keyv() {
   const cache = new Keyv(new KeyvRedis(url));
-  await cache.setMany([{ key: 'color', value: 'red' }, { key: 'size', value: 42 }]);
+  /** @type {import('keyv').KeyvEntry<string | number>[]} */
+  const entries = [{ key: 'color', value: 'red' }, { key: 'size', value: 42 }];
+  await cache.setMany(entries);
   assert.deepEqual(await cache.getMany(['color', 'size']), ['red', 42]);
 }
 

@@ -14,7 +14,8 @@ const KINDS = [
   'AbortError', 'ClusterAllFailedError', 'MaxRetriesPerRequestError',
   // node-redis
   'ClientClosedError', 'ConnectionTimeoutError', 'DisconnectsClientError',
-  'RootNodesUnavailableError', 'SocketClosedUnexpectedlyError',
+  'MaxCommandRedirectionsError', 'RootNodesUnavailableError', 'SocketClosedUnexpectedlyError',
+  'TimeoutError',
 ];
 // ioredis has no kinds for these.
 const MESSAGES = [
@@ -51,38 +52,13 @@ function ioredis() {
 
 function nodeRedis() {
   const redis = require('redis');
-  if (mode === 'plain') {
-    const client = redis.createClient({ socket: nodes[0] }).on('error', ignore);
-    const connected = client.connect();
-    return async (command, ...words) => {
-      await connected;
-      return client[command](...words);
-    };
-  }
-  // It waits for a node that has died until that is back, unless another one sends it on. So it
-  // gives up at once, and is made anew.
-  const options = {
-    rootNodes: nodes.map((socket) => ({ socket })),
-    minimizeConnections: true,
-    defaults: { socket: { reconnectStrategy: false } },
-  };
-  let cluster;
+  const client = mode === 'cluster'
+    ? redis.createCluster({ rootNodes: nodes.map((socket) => ({ socket })) })
+    : redis.createClient({ socket: nodes[0] });
+  const connected = client.on('error', ignore).connect();
   return async (command, ...words) => {
-    try {
-      if (!cluster) {
-        cluster = redis.createCluster(options);
-        cluster.on('error', ignore);
-        await cluster.connect();
-      }
-      return await cluster[command](...words);
-    } catch (error) {
-      if (!isReply(error)) {
-        const used = cluster.nodeByAddress.values();
-        for (const { client } of used) if (client?.isOpen) client.destroy();
-        cluster = undefined;
-      }
-      throw error;
-    }
+    await connected;
+    return client[command](...words);
   };
 }
 
