@@ -1,4 +1,5 @@
-# Start with `make run` or `make test`. Both install any missing dependencies.
+# Start with `make run` or `make test`. Both install any missing dependencies, except Node.js 26,
+# which the tests beyond the quick tier need.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -196,7 +197,7 @@ redis-compare: $(BUILD_UNLESS_GIVEN) ## Compare random commands and Lua programs
 	@NODES=$(NODES) tools/compare/redis.sh $(ONLY)
 
 redis-libraries: $(BUILD_UNLESS_GIVEN) ## Test Redis libraries on three nodes, and job queues while leaders are killed; options: JOBS, ONLY
-	@tools/build/setup.sh python3-venv nodejs:node npm:npm
+	@tools/build/setup.sh python3-venv
 	@tools/clients/redis-libraries.sh $(ONLY)
 
 moments-compare: $(BUILD_UNLESS_GIVEN) ## Compare restores to a moment with what Valkey held then; options: MOMENTS (40), SEED
@@ -206,7 +207,7 @@ sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random statements w
 	@tools/compare/sql.sh
 
 postgres-clients: $(BUILD_UNLESS_GIVEN) ## Compare what psql, drivers, ORMs and a notebook get from three secured nodes and from PostgreSQL; option: ONLY
-	@tools/build/setup.sh python3-venv nodejs:node npm:npm default-jdk-headless:javac libpostgresql-jdbc-java
+	@tools/build/setup.sh python3-venv default-jdk-headless:javac libpostgresql-jdbc-java
 	@tools/clients/postgres-clients.sh $(ONLY)
 
 sqlalchemy-suite: $(BUILD_UNLESS_GIVEN) ## Run SQLAlchemy's compliance suite for dialects, and classify its failures; option: ONLY

@@ -12,6 +12,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tools/env.sh
+tools/build/check-node.sh
 
 from=$PWD/tools/clients/postgres-clients
 to=$breccia_cache/postgres-clients

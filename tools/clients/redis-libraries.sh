@@ -24,6 +24,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tools/env.sh
+tools/build/check-node.sh
 
 from=$PWD/tools/clients/redis-libraries
 to=$breccia_cache/redis-libraries

@@ -46,8 +46,8 @@ prepare_quick_tier() {
 }
 
 prepare_full_tier() {
-  tools/build/setup.sh iproute2:ip lld:wasm-ld nodejs:node npm:npm openssl:openssl python3-redis python3-venv \
-    shellcheck:shellcheck
+  tools/build/check-node.sh
+  tools/build/setup.sh iproute2:ip lld:wasm-ld openssl:openssl python3-redis python3-venv shellcheck:shellcheck
   for component in fmt clippy; do
     cargo "$component" --version &>/dev/null ||
       { echo "test: run \`rustup component add rustfmt clippy\`" >&2 && exit 1; }

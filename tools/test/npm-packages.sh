@@ -4,6 +4,7 @@
 # `npm install --package-lock-only --omit-lockfile-registry-resolved`.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+tools/build/check-node.sh
 
 from=crates/breccia/tests/clients
 to=${CARGO_TARGET_DIR:-target}/tmp/clients
