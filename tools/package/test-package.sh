@@ -59,7 +59,7 @@ breccia new shop >/dev/null
 grep -qF "$(realpath root)/usr/lib/breccia/crates/breccia" shop/Cargo.toml
 # The package keeps modification times, which do not show that this is another checkout.
 if ! cmp -s "$target/checkout" checkout; then
-  rm -rf target/debug/.fingerprint/breccia-*
+  rm -rf target/debug/build/breccia{,-*}
   cp "$target/checkout" checkout
 fi
 (cd shop && cargo check --quiet --offline --all-targets)

@@ -51,7 +51,6 @@ static ALLOCATOR: breccia_toolkit::StackChecked<tikv_jemallocator::Jemalloc> =
 static MALLOC_CONF: &[u8; 53] = b"thp:never,dirty_decay_ms:1000,background_thread:true\0";
 
 /// Runs the `breccia` command with the arguments of this process, and returns its exit code.
-#[must_use]
 pub fn main() -> ExitCode {
     Program::new().run()
 }

@@ -25,7 +25,7 @@ const LEAF_7_EBX: u32 = 1 << 3 | 1 << 5 | 1 << 8;
 const EXTENDED_ECX: u32 = 1 << 5;
 
 unsafe extern "C" {
-    fn write(file: i32, bytes: *const u8, length: usize) -> isize;
+    fn write(file: i32, bytes: *const std::ffi::c_void, length: usize) -> isize;
     fn _exit(code: i32) -> !;
 }
 
@@ -38,7 +38,7 @@ extern "C" fn check() {
         // SAFETY: neither function needs the C library to be initialized, and `MESSAGE` is valid
         // for its whole length.
         unsafe {
-            write(2, MESSAGE.as_ptr(), MESSAGE.len());
+            write(2, MESSAGE.as_ptr().cast(), MESSAGE.len());
             _exit(EXIT);
         }
     }

@@ -70,7 +70,6 @@ impl Program {
 
     /// Runs the command given by the arguments of this process, and returns its exit code. Errors
     /// are printed on standard error.
-    #[must_use]
     pub fn run(self) -> ExitCode {
         if let Some(version) = self.version {
             breccia_node::program::set_version(version);

@@ -195,7 +195,7 @@ impl<'a> Attempts<'a> {
 
     async fn wait_after(&mut self, node: &Node, failure: Failure) -> Result<(), Error> {
         self.cluster.note(node, &failure);
-        self.avoid = Some(Arc::clone(&node.address)).filter(|_| !failure.is_busy());
+        self.avoid = (!failure.is_busy()).then(|| Arc::clone(&node.address));
         let wait = self.tries.after(failure)?;
         let next = Instant::now() + wait;
         if next >= self.deadline {

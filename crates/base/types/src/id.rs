@@ -58,12 +58,14 @@ impl fmt::Display for ShardId {
 numeric_id!(
     /// The id of a table. Ids are never reused: a table that is dropped and created again gets a
     /// new one. Zero is reserved for a shard's own records. Displayed as `t12`.
-    TableId(u32), "t"
+    TableId(u32),
+    "t"
 );
 numeric_id!(
     /// The id of an index on a table. Ids are never reused, so an id determines the table, the
     /// columns and their types. Displayed as `i17`.
-    IndexId(u32), "i"
+    IndexId(u32),
+    "i"
 );
 numeric_id!(
     /// The id of a node, chosen at random when its data directory is initialized and stored there.
@@ -74,23 +76,28 @@ numeric_id!(
     /// The id of a replica, which is the copy of a shard on one node. Ids are never reused: a
     /// replica that is removed and created again gets a new one, even on the same node. Displayed
     /// as `r7`.
-    ReplicaId(u64), "r"
+    ReplicaId(u64),
+    "r"
 );
 numeric_id!(
     /// The position of an entry in a shard's log; the first entry has index 1.
-    LogIndex(u64), ""
+    LogIndex(u64),
+    ""
 );
 numeric_id!(
     /// The version number of the placement, which increases with every change.
-    Epoch(u64), "e"
+    Epoch(u64),
+    "e"
 );
 numeric_id!(
     /// The id of the service that applies a command in a log entry.
-    ServiceId(u16), "service "
+    ServiceId(u16),
+    "service "
 );
 numeric_id!(
     /// The id of a reduction, used in requests between nodes.
-    ReductionId(u16), "reduction "
+    ReductionId(u16),
+    "reduction "
 );
 
 impl ShardId {

@@ -293,13 +293,14 @@ mod tests {
         let (source, path) = (folder.path().join("breccia"), folder.path().join("shop"));
         let build = folder.path().join("cache/debug");
         let files = [
-            ".fingerprint/a-b-01/lib-a_b",
-            "deps/liba_b-01.rlib",
-            "deps/a_b-01.d",
-            "build/a-b-02/output",
-            "build/a-b-03/build-script-build",
+            "build/a-b/01/fingerprint/lib-a_b",
+            "build/a-b/01/out/liba_b-01.rlib",
+            "build/a-b/01/out/a_b-01.d",
+            "build/a-b/02/run/stdout",
+            "build/a-b/03/out/build_script_build",
         ];
-        let others = ["deps/libbreccia-04.rlib", "deps/suite-05"];
+        let others =
+            ["build/breccia/04/out/libbreccia-04.rlib", "build/a-b/05/out/liba_b-05.rmeta"];
         let compiled = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
         for file in files.iter().chain(&others).map(|file| build.join(file)) {
             write(&file, "compiled").expect("writes");
@@ -307,7 +308,7 @@ mod tests {
         }
         let messages = [
             json!({"package_id": "registry+a-b", "filenames": [build.join(files[1])]}),
-            json!({"package_id": "registry+a-b", "out_dir": build.join("build/a-b-02/out")}),
+            json!({"package_id": "registry+a-b", "out_dir": build.join("build/a-b/02/out")}),
             json!({"package_id": "registry+a-b", "filenames": [build.join(files[4])]}),
             json!({"package_id": "path+breccia", "filenames": [build.join(others[0])]}),
             json!({"reason": "build-finished"}),

@@ -164,7 +164,7 @@ impl Files {
             {
                 return Err(Failure::usage(format!(
                     "the line numbers of several files repeat: use a key such as '{{{FILE}}}/{{{LINE}}}'"
-                )))?;
+                )).into());
             }
             if let Some(names) = names.filter(|_| !self.import.allow_different_columns) {
                 let (other, expected) = first.get_or_insert_with(|| (name, names.clone()));
@@ -174,14 +174,16 @@ impl Files {
                     return Err(Failure::fix(format!(
                         "the files have different columns: {has} has {column:?}, but {lacks} does \
                          not; to import them anyway, use --allow-different-columns"
-                    )))?;
+                    ))
+                    .into());
                 }
             }
             let kind = self.kind_of(&*rows);
             if self.kind.zip(kind).is_some_and(|(others, own)| others != own) {
                 return Err(Failure::fix(format!(
                     "{name} was exported from another kind of table"
-                )))?;
+                ))
+                .into());
             }
             self.kind = self.kind.or(kind);
             self.has_whole_rows &= rows.has_whole_rows();

@@ -54,7 +54,8 @@ impl Import {
                         "the formula in {cell} has no saved result ({count} in total); open and \
                          save the workbook in a spreadsheet program, or use --null '=' to read \
                          such cells as null"
-                    )))?;
+                    ))
+                    .into());
                 }
                 source.replace(sheet.csv);
                 self.open_text(source, keys, schema, (Some(Format::Xlsx), notes))?

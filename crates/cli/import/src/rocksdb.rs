@@ -123,7 +123,8 @@ impl Databases {
                     "{} was opened with DBWithTTL, which does not store its time to live: give \
                      that time with --source-ttl, or 0s if the rows do not expire",
                     directory.display()
-                )))?;
+                ))
+                .into());
             }
             reader.database.verify_rows().map_err(|error| unreadable(directory, &error))?;
             families.extend(reader.next()?.map(|_| reader.database.family().to_owned()));
@@ -133,7 +134,8 @@ impl Databases {
             return Err(Failure::fix(format!(
                 "the databases have their rows in different column families: {families}; choose \
                  one with --column-family"
-            )))?;
+            ))
+            .into());
         }
         progress::go_on(&bar, None, "reading rows");
         let names = Names::of_databases(directories.iter().map(|it| it.display().to_string()));

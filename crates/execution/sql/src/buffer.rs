@@ -84,7 +84,6 @@ impl Buffer {
 
     /// The chunks, in order. Like any result, the stream ends with [`SqlError::Cancelled`] if it is
     /// left unread while other queries need the memory.
-    #[must_use]
     pub fn into_stream(self) -> BoxStream<'static, Result<Bytes, SqlError>> {
         if self.bytes <= BUFFER_BYTES_FREE {
             let chunks: Vec<_> = self.chunks.into_iter().map(|(chunk, _)| Ok(chunk)).collect();

@@ -116,7 +116,6 @@ struct Program {
 }
 
 /// Runs `breccia-load` with the arguments of this process, and returns its exit code.
-#[must_use]
 pub fn main() -> ExitCode {
     let Program { args } = Program::parse();
     let exit = run(args).unwrap_or_else(|error| {

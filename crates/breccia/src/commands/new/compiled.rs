@@ -4,7 +4,7 @@
 //! of another with the same name, and `cargo clean` would empty it for all of them. Breccia's own
 //! crates are not copied, because Cargo compiles them again for another workspace.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -40,47 +40,34 @@ pub(super) fn copy(checkout: &Path, target: &Path) {
 }
 
 fn try_copy(checkout: &Path, copy: &Path) -> Result<()> {
-    let outputs = outputs(&fs::read_to_string(checkout.join(ARTIFACTS))?)?;
-    let build = outputs.first().and_then(|output| output.ancestors().nth(2));
+    let units = units(&fs::read_to_string(checkout.join(ARTIFACTS))?)?;
+    let build = units.first().and_then(|unit| unit.ancestors().nth(3));
     let build = build.with_context(|| format!("{ARTIFACTS} lists no dependency"))?;
-    // The directory also holds gigabytes of tests.
-    let hashes: HashSet<_> = outputs.iter().filter_map(|output| hash_of(output)).collect();
-    for part in [".fingerprint", "build", "deps"] {
-        let entries = fs::read_dir(build.join(part))
-            .with_context(|| format!("cannot read {}", build.display()))?;
-        let wanted = entries
-            .flatten()
-            .map(|entry| entry.path())
-            .filter(|path| hash_of(path).is_some_and(|hash| hashes.contains(hash)));
-        let into = copy.join(part);
-        fs::create_dir_all(&into)?;
-        // `cp -a` preserves the modification times, from which Cargo decides what is up to date.
-        let status = Command::new("cp").args(["-a", "--"]).args(wanted).arg(into).status()?;
-        ensure!(status.success(), "cannot copy {}", build.display());
-    }
+    fs::create_dir_all(copy)?;
+    // `cp -a` preserves the modification times, from which Cargo decides what is up to date.
+    let status = Command::new("cp")
+        .current_dir(build)
+        .args(["-a", "--parents", "--"])
+        .args(units.iter().filter_map(|unit| unit.strip_prefix(build).ok()))
+        .arg(std::path::absolute(copy)?)
+        .status()
+        .with_context(|| format!("cannot read {}", build.display()))?;
+    ensure!(status.success(), "cannot copy {}", build.display());
     Ok(())
 }
 
-/// The entries of the directories `deps` and `build` that belong to other projects' crates.
-fn outputs(messages: &str) -> Result<Vec<PathBuf>> {
-    let is_entry = |path: &&Path| {
-        path.parent().is_some_and(|parent| parent.ends_with("deps") || parent.ends_with("build"))
-    };
-    let mut outputs = Vec::new();
+/// The directories `build/PACKAGE/HASH` that belong to other projects' crates. Each holds one
+/// compilation or one run of a build script, with its results in `out`.
+fn units(messages: &str) -> Result<BTreeSet<PathBuf>> {
+    let mut units = BTreeSet::new();
     for line in messages.lines() {
         let message: Message = serde_json::from_str(line).context(ARTIFACTS)?;
         if message.package_id.starts_with("path+") {
             continue;
         }
-        for path in message.filenames.iter().chain(&message.out_dir) {
-            outputs.extend(path.ancestors().find(is_entry).map(Path::to_path_buf));
-        }
+        let outputs = message.filenames.iter().filter_map(|file| file.parent());
+        let outputs = outputs.chain(message.out_dir.as_deref());
+        units.extend(outputs.filter_map(Path::parent).map(Path::to_path_buf));
     }
-    Ok(outputs)
-}
-
-/// The hash that ends the name of each file of one compilation, as in `libbytes-HASH.rlib`.
-fn hash_of(path: &Path) -> Option<&str> {
-    let (_, hash) = path.file_stem()?.to_str()?.rsplit_once('-')?;
-    Some(hash)
+    Ok(units)
 }

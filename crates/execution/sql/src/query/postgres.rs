@@ -28,7 +28,6 @@ impl Sql {
 
     /// Runs a translated query with the permissions of this engine's node handle. The query starts
     /// when the stream is first polled, and stops on all nodes when the stream is dropped.
-    #[must_use]
     pub fn query_postgres(
         &self,
         translation: Translation,

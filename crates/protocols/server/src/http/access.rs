@@ -129,7 +129,7 @@ pub(crate) fn refuse(request: &Request, error: RequestError) -> Response {
         let scheme = given.and_then(|given| given.as_bytes().split(|byte| *byte == b' ').next());
         let has_token = scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer"));
         // One header each: browsers do not split a list of challenges.
-        let basic = Some(BASIC).filter(|_| !session::is_used(request.headers()));
+        let basic = (!session::is_used(request.headers())).then_some(BASIC);
         for challenge in basic.into_iter().chain([if has_token { BEARER_INVALID } else { BEARER }])
         {
             response.headers_mut().append(header::WWW_AUTHENTICATE, challenge);

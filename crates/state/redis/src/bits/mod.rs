@@ -195,8 +195,8 @@ fn position(string: Source<'_, '_, '_>, range: BitRange, is_set: bool) -> Outcom
 fn position_in(piece: &[u8], offset: usize, bits: &Range<usize>, is_set: bool) -> Option<usize> {
     let without = if is_set { 0 } else { 0xff };
     let lacks_it =
-        |bytes: &&[u8]| bytes.iter().fold(0, |other, byte| other | (byte ^ without)) == 0;
-    let passed = piece.get(1..)?.chunks_exact(STRIDE).take_while(lacks_it).count() * STRIDE;
+        |bytes: &&[u8; STRIDE]| bytes.iter().fold(0, |other, byte| other | (byte ^ without)) == 0;
+    let passed = piece.get(1..)?.as_chunks().0.iter().take_while(lacks_it).count() * STRIDE;
     let sought = |at: usize| Some((at, within(bits, offset + at, piece.get(at)? ^ without)));
     let places = [0].into_iter().chain(1 + passed..piece.len());
     let (at, byte) = places.filter_map(sought).find(|(_, byte)| *byte != 0)?;

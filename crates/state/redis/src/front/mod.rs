@@ -132,7 +132,6 @@ impl Front {
 
     /// Serves a client until it disconnects or `stop` is canceled. `addresses` are the client's
     /// address and the local address.
-    #[must_use]
     pub fn serve(
         &self,
         stream: Box<dyn Stream>,

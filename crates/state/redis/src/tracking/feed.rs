@@ -126,7 +126,7 @@ impl Poller {
 
     fn shards(&self) -> Vec<Slots> {
         match self.database.slot() {
-            Some(slot) => vec![slot.get()..=slot.get()],
+            Some(slot) => vec![Slots::new(slot.get(), slot.get())],
             None => self.node.placement().shards().map(|(_, slots)| slots).collect(),
         }
     }

@@ -17,9 +17,9 @@ pub(super) const DEADLINE: Duration = Duration::from_secs(180);
 /// # Panics
 /// If the program is missing or may be stale. `cargo test -p` builds only one package's programs.
 pub fn program(name: &str) -> PathBuf {
-    // Tests are in a folder beside it.
+    // Tests are in `build/PACKAGE/HASH/out` beside it.
     let tests = std::env::current_exe().expect("the tests run");
-    let program = tests.ancestors().nth(2).expect("the folder of the profile").join(name);
+    let program = tests.ancestors().nth(5).expect("the folder of the profile").join(name);
     let is_set = |variable: &str| std::env::var_os(variable).is_some();
     let was_just_built = is_set("PROGRAMS_BUILT") || is_set(&format!("CARGO_BIN_EXE_{name}"));
     let built = last_modified(&program);
