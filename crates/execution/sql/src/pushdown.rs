@@ -100,7 +100,11 @@ fn through_join(join: &HashJoinExec, source: (usize, usize)) -> Vec<(usize, usiz
     if is_padded {
         return Vec::new();
     }
-    let partners = join.on().iter().filter(|_| !join.null_aware).filter_map(|keys| {
+    // A sieve lets some other rows pass. If those lost their partners and remained, an expression
+    // could fail for them before the join above discards them.
+    let needs_partner =
+        matches!(join.join_type(), JoinType::Inner | JoinType::LeftSemi | JoinType::RightSemi);
+    let partners = join.on().iter().filter(|_| needs_partner).filter_map(|keys| {
         let (own, other) = if input == 0 { (&keys.0, &keys.1) } else { (&keys.1, &keys.0) };
         (index_of(own)? == column).then_some((1 - input, index_of(other)?))
     });

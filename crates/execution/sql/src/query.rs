@@ -137,6 +137,8 @@ struct Request {
     account: Arc<Account>,
     /// Empty until the tables have been listed.
     schemas: Schemas,
+    /// When the present attempt times out, once it has begun and if the client has a deadline.
+    deadline: Option<tokio::time::Instant>,
 }
 
 impl Request {
@@ -247,6 +249,7 @@ impl Sql {
                 meter,
                 account,
                 schemas,
+                deadline: None,
             };
             detached(this.start_on_any_path(request)).await
         })
@@ -287,6 +290,7 @@ impl Sql {
         // The stages must end in time to report why a shard could not be read.
         if self.has_deadline {
             request.asked.within = within.saturating_sub(begun.elapsed());
+            request.deadline = begun.checked_add(within);
         }
         // Dropping this future does not stop the planner's thread, which holds the turn.
         let stop_planner = account.cancelled.clone().drop_guard();
@@ -367,7 +371,10 @@ impl Sql {
     ) -> Result<Planned, DataFusionError> {
         let Request { asked, meter, account, .. } = request;
         let plan_memory = sizes::charge_plan(request.length(), request.programs(), plan, account)?;
-        let gatherer = self.gatherer(asked, meter);
+        // Samples may have waited for a shard.
+        let left = request.deadline.map(|at| at.duration_since(tokio::time::Instant::now()));
+        let within = left.unwrap_or(asked.within);
+        let gatherer = self.gatherer(&Asked { within, ..asked.clone() }, meter);
         let mut stages = Vec::new();
         let modules = self.functions.modules();
         let rest = Stage::cut(account, plan, (state, modules), &mut |stage, plan| {

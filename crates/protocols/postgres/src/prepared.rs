@@ -61,7 +61,9 @@ pub(crate) struct Prepared {
 /// The SQL text of one message.
 pub(crate) struct Script {
     pub(crate) text: String,
-    pub(crate) _memory: Reservation,
+    /// Whether the text has the first character of a placeholder anywhere.
+    pub(crate) may_have_placeholders: bool,
+    _memory: Reservation,
 }
 
 /// An analyzed query.
@@ -163,6 +165,14 @@ impl Prepared {
 }
 
 impl Script {
+    pub(crate) fn new(text: String, memory: Reservation) -> Self {
+        Self {
+            may_have_placeholders: text.contains('$') || text.contains('?'),
+            text,
+            _memory: memory,
+        }
+    }
+
     /// Parses the next statements. Their memory is not charged.
     pub(crate) fn part(&self, from: Place) -> Result<Part> {
         Part::parse(&self.text, from, PART_BYTES)

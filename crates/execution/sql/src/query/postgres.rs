@@ -70,6 +70,7 @@ impl Sql {
             asked,
             meter: Arc::default(),
             schemas: Schemas::new(),
+            deadline: None,
         };
         let answer = detached(self.start_restartable(request)).await.map_err(error_of)?;
         Ok(Results::new(&translation, answer, locker))

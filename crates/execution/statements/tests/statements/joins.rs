@@ -77,6 +77,20 @@ async fn a_join_looks_up_keys_prefixes_and_unique_values() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lookup_below_an_outer_join_takes_no_partner_from_another_row() {
+    let client = shop().await;
+    client
+        .run("create table few as select 9 * i as id from generate_series(1, 100) i")
+        .await
+        .unwrap();
+    let sql = "select sum(share) from few join (
+                   select o.customer, 2 / count(c.id) as share
+                   from orders o left join customers c on c.id = o.customer group by 1
+               ) shares on shares.customer = few.id";
+    assert_eq!(client.answer(sql).await, "100");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn analyze_renews_the_statistics_of_a_table_whose_size_is_unchanged() {
     let client = shop().await;
     let sql = "select count(*) from customers c, orders o, items i

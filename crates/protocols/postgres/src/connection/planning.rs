@@ -37,7 +37,7 @@ impl Connection<'_> {
     pub(super) async fn script(&mut self, text: String) -> Result<Arc<Script>> {
         // A command holds copies of the names and values in its text.
         let memory = self.socket.reserve_for("", 2 * text.len()).await?;
-        Ok(Arc::new(Script { text, _memory: memory }))
+        Ok(Arc::new(Script::new(text, memory)))
     }
 
     /// Prepares a text with a plan from the node's cache, which gets the plan if it lacks it.
@@ -117,7 +117,7 @@ impl Connection<'_> {
             }
             // Only a placeholder makes it necessary to resolve names before the execution.
             Some(Command::Define(syntax))
-                if syntax.returned_value().is_none() && script.text.contains('$') =>
+                if syntax.returned_value().is_none() && script.may_have_placeholders =>
             {
                 let syntax = Arc::clone(syntax);
                 prepared.parameter_types = self

@@ -57,7 +57,7 @@ impl Plan {
         let account = execution.account.clone();
         let memory = account.reservation();
         memory.set(2 * text.len());
-        let script = Arc::new(Script { text, _memory: memory });
+        let script = Arc::new(Script::new(text, memory));
         if let Some(first) = Bound::shared(execution, plans, &script, &arguments).await? {
             return Ok(Self { first, rest: Vec::new() });
         }
