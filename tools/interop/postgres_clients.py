@@ -53,6 +53,8 @@ def load(superuser: str) -> str:
                 values = [key, *(Jsonb(it) if isinstance(it, dict) else it for it in row)]
                 connection.execute(f'insert into "{table}" values (%s{", %s" * len(row)})', values)
             connection.execute(f'grant select on "{table}" to {USER}')
+        # Every cluster has this table, and the user may read all tables.
+        connection.execute(f"create table redis (_key text); grant select on redis to {USER}")
         connection.execute("create index on orders (customer, amount)")
         connection.execute(f"grant create on schema public to {USER}")
     address = urlsplit(superuser)
