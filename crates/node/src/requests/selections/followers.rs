@@ -32,7 +32,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(in crate::requests) struct FollowerReads {
     unsent: Mutex<BTreeMap<NodeId, Arc<Inquiry>>>,
     paused: RecentTables,
-    turns: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 /// A request for stamps, which statements can join until it is sent.
@@ -42,10 +41,6 @@ struct Inquiry {
     /// In ascending order, without the shards that the node could not serve.
     stamps: OnceCell<Vec<(ShardId, Stamp)>>,
 }
-
-static MODE: std::sync::LazyLock<u8> = std::sync::LazyLock::new(|| {
-    std::env::var("FOLLOWERS").ok().and_then(|it| it.parse().ok()).unwrap_or(2)
-});
 
 impl ScansHandle {
     /// Answers all messages on this node. Returns `None` if they must go to their destinations.
@@ -64,9 +59,6 @@ impl ScansHandle {
         });
         let inquiries = Vec::from_iter(unstamped);
         if !inquiries.is_empty() {
-            if *MODE == 1 {
-                return None;
-            }
             let expected_by = deadline.min(Instant::now() + STAMPS_TIMEOUT);
             let asking = inquiries.iter().map(|&(leader, to)| self.inquire(leader, to, deadline));
             let Ok(answered) = timeout_at(expected_by, join_all(asking)).await else {
@@ -84,23 +76,24 @@ impl ScansHandle {
         reply.inspect_err(|_| requests.follower_reads.pause(&request.selections)).ok()
     }
 
-    /// Whether some messages are for other nodes, and this node can probably answer all of them.
+    /// Whether this node can probably answer all messages, and would save work by that.
     pub(super) fn may_use_followers(
         &self,
         messages: &[(Destination, Request)],
         moment: Moment,
     ) -> bool {
         let requests = &self.node.inner.requests;
+        let Some((destination, first)) = messages.first() else { return false };
         let shards = messages.iter().flat_map(|(_, request)| &request.shards);
-        *MODE > 0
+        // One message costs as much as its stamps, and leaves each row in the cache of one node.
+        let saves_work = messages.len() > 1 || shards.clone().all(|(_, stamp)| stamp.is_some());
+        saves_work
+            && matches!(destination, Destination::Leader(_))
             && self.node.consistency == Consistency::Linearizable
-            && messages.iter().any(|(destination, _)| matches!(destination, Destination::Leader(_)))
             && shards.clone().count() <= SHARDS_MAX
             && (moment == Moment::Stamped || shards.clone().all(|(_, stamp)| stamp.is_none()))
             && shards.copied().all(|(shard, stamp)| requests.local.is_idle(shard, stamp))
-            && messages
-                .first()
-                .is_some_and(|it| !requests.follower_reads.is_paused(&it.1.selections))
+            && !requests.follower_reads.is_paused(&first.selections)
     }
 
     /// Returns an answered inquiry that was sent after this call.
@@ -108,12 +101,8 @@ impl ScansHandle {
         let reads = &self.node.inner.requests.follower_reads;
         let inquiry = reads.join(leader, request);
         let ask = || async {
-            let turn = Arc::clone(reads.turns.lock().entry(leader).or_default());
-            let _turn = if *MODE >= 3 { Some(turn.lock().await) } else { None };
             // The other statements that are ready to run can join meanwhile.
-            if *MODE != 3 {
-                tokio::task::yield_now().await;
-            }
+            tokio::task::yield_now().await;
             let request = reads.close(leader, &inquiry);
             let reply = self.send(Destination::Leader(leader), &request, deadline).await;
             reply.ok().and_then(Result::ok).unwrap_or_default().stamps
