@@ -93,9 +93,11 @@ fn a_function_in_c_counts() {
     }
 }
 
+const SYSTEM_RUSTC: &str = "/usr/bin/rustc";
+
 /// A compiler that can make WebAssembly.
 fn rustc() -> Option<&'static str> {
-    ["rustc", "/usr/bin/rustc"].into_iter().find(|rustc| {
+    ["rustc", SYSTEM_RUSTC].into_iter().find(|rustc| {
         let target = ["--print", "target-libdir", "--target", "wasm32-unknown-unknown"];
         let found = Command::new(rustc).args(target).output();
         let found = found.ok().filter(|output| output.status.success());
@@ -114,7 +116,8 @@ fn rust_examples() -> Option<BTreeMap<&'static str, Module>> {
         command.env_remove("RUSTFLAGS").env_remove("RUSTUP_TOOLCHAIN");
         command.args(["--edition", "2021", "--target", "wasm32-unknown-unknown"]);
         command.args(["-C", "opt-level=s", "-C", "panic=abort", "--out-dir"]).arg(directory.path());
-        if is_there("wasm-ld") {
+        // A toolchain from rustup has its own linker, and the system's can be too old for it.
+        if rustc == SYSTEM_RUSTC && is_there("wasm-ld") {
             command.args(["-C", "linker=wasm-ld"]);
         }
         command
