@@ -1,6 +1,7 @@
 //! An error as a PostgreSQL client receives it.
 
 use std::fmt::Display;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,21 @@ struct Report {
     table: Option<String>,
     column: Option<String>,
     constraint: Option<String>,
+    #[serde(skip)]
+    cause: Cause,
 }
+
+/// The node's own error, for the protocols that report it instead. It does not affect equality.
+#[derive(Clone, Debug, Default)]
+struct Cause(Option<Arc<dyn std::error::Error + Send + Sync>>);
+
+impl PartialEq for Cause {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Cause {}
 
 impl Error {
     /// Creates an error. The message starts in lower case and has no final period.
@@ -41,6 +56,7 @@ impl Error {
             table: None,
             column: None,
             constraint: None,
+            cause: Cause::default(),
         }))
     }
 
@@ -114,6 +130,19 @@ impl Error {
     pub fn with_constraint(mut self, name: impl Into<String>) -> Self {
         self.0.constraint = Some(name.into());
         self
+    }
+
+    /// Records the error from which this one was converted. It is not serialized.
+    #[must_use]
+    pub fn with_cause(mut self, cause: impl std::error::Error + Send + Sync + 'static) -> Self {
+        self.0.cause = Cause(Some(Arc::new(cause)));
+        self
+    }
+
+    /// The error from which this one was converted, if it has the type `E`.
+    #[must_use]
+    pub fn converted_from<E: std::error::Error + 'static>(&self) -> Option<&E> {
+        self.0.cause.0.as_ref()?.downcast_ref()
     }
 
     /// Sets the position in the statement, in characters from 1, unless the error has one.

@@ -10,8 +10,8 @@ mod compare;
 mod modify;
 mod scan;
 
-pub use build::write;
 pub(crate) use build::write_name;
+pub use build::{write, write_unquoted};
 pub(crate) use compare::write_key;
 
 use self::scan::{Json, Kind};

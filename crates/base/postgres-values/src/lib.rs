@@ -43,7 +43,7 @@ pub use aggregates::{Accumulator, Aggregate};
 pub use cast::Coercion;
 pub use datetime::{Date, Interval, Time, Timestamp, Zone};
 pub use error::{Error, Result};
-pub use json::write as write_json;
+pub use json::{write as write_json, write_unquoted};
 pub use modifier::Modifier;
 pub use numeric::Numeric;
 pub use routine::{Body, Call, Context, Items, Pattern, Routine};

@@ -21,8 +21,8 @@ use crate::once::OnceArgs;
 /// Arguments of `sql`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
-Rows are filtered and aggregated on the nodes that hold them, so only the results cross the \
-network. `explain QUERY` shows where each part of a query runs, and `explain analyze QUERY` also \
+The dialect is PostgreSQL's. Rows are filtered and aggregated on the nodes that hold them, so only \
+the results cross the network. `explain QUERY` shows where each part of a query runs, and `explain analyze QUERY` also \
 shows how long it took.
 
   breccia sql \"select carrier, count(*) from flights where origin = 'JFK' group by carrier\"
@@ -64,7 +64,7 @@ pub(crate) struct SqlArgs {
     /// while the query starts
     #[arg(long, conflicts_with_all = ["allow_partial", "stale"])]
     consistent: bool,
-    /// Run a statement that changes rows or tables, in PostgreSQL's dialect; Ctrl-C cancels it
+    /// Run a statement that changes rows or tables; Ctrl-C cancels it
     #[arg(long, conflicts_with_all = ["skip_unfit_rows", "allow_partial", "consistent", "stale"])]
     write: bool,
     /// Let a write of any size commit in parts; a failure leaves the earlier parts in place

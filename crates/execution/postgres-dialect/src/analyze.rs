@@ -37,7 +37,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use breccia_postgres_values::limits::NAME_BYTES_MAX;
-use breccia_postgres_values::{Error, Result, SqlState, Type};
+use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 
 use crate::local::Plan;
 use crate::tree::{Expr, ExprKind, Query};
@@ -48,6 +48,9 @@ pub(crate) use extensions::TRY_CAST;
 pub(crate) use lifting::Lifting;
 use locking::Locking;
 
+/// The declared type of a parameter that is a list, but whose items take their type from its place.
+pub const UNTYPED_LIST: Type = Type::UNKNOWN.array();
+
 /// A query whose names and types are resolved. It is valid until a table that it names changes.
 #[derive(Clone, Debug)]
 pub struct Analyzed {
@@ -55,6 +58,8 @@ pub struct Analyzed {
     pub query: Query,
     /// The declared or inferred type of each parameter.
     pub parameters: Vec<Type>,
+    /// The highest number of a placeholder in the text. More parameters may have been declared.
+    pub placeholders: usize,
     /// The user tables that the query reads, without repetitions.
     pub tables: Vec<Arc<UserTable>>,
     /// The plan of the row executor, if it supports the query.
@@ -66,7 +71,14 @@ impl Analyzed {
     /// Wraps a query within a write, whose own list has the types of the parameters.
     pub(crate) fn inner(query: Query, tables: &[Arc<UserTable>]) -> Self {
         let plan = OnceLock::new();
-        Self { query, parameters: Vec::new(), tables: tables.to_vec(), plan, locking: None }
+        Self {
+            query,
+            parameters: Vec::new(),
+            placeholders: 0,
+            tables: tables.to_vec(),
+            plan,
+            locking: None,
+        }
     }
 
     /// The statement's name, such as `SELECT FOR UPDATE`, if it locks the rows of any table.
@@ -97,6 +109,19 @@ pub fn analyze(
     Analyzer::declaring(*scope, parameters).analyzed(syntax)
 }
 
+/// Like [`analyze()`], but reads each parameter that has a value in `literals` as a quoted literal or
+/// a null. Unlike a parameter, a literal can have another type in each place, or name a table.
+pub fn analyze_with_literals(
+    syntax: &QuerySyntax,
+    parameters: &[Option<Type>],
+    literals: &[Option<Value>],
+    scope: &Scope<'_>,
+) -> Result<Analyzed> {
+    let mut analyzer = Analyzer::declaring(*scope, parameters);
+    analyzer.literal_parameters = literals;
+    analyzer.analyzed(syntax)
+}
+
 impl<'a> Analyzer<'a> {
     pub(crate) fn analyzed(&mut self, syntax: &'a QuerySyntax) -> Result<Analyzed> {
         self.may_lock = true;
@@ -111,6 +136,7 @@ impl<'a> Analyzer<'a> {
         Ok(Analyzed {
             query,
             parameters: self.parameters.clone(),
+            placeholders: syntax.0.placeholders,
             tables: std::mem::take(&mut self.tables),
             plan: OnceLock::new(),
             locking: self.locking.take().filter(|locking| !locking.tables.is_empty()),
@@ -123,7 +149,7 @@ fn check(roots: &[&Expr], parameters: &[Type]) -> Result<()> {
     let failure = |state, index: usize| {
         fail(state, format!("could not determine data type of parameter ${}", index + 1))
     };
-    if let Some(index) = parameters.iter().position(|ty| *ty == Type::UNKNOWN) {
+    if let Some(index) = parameters.iter().position(|ty| Type::of(ty.scalar) == Type::UNKNOWN) {
         return failure(SqlState::INDETERMINATE_DATATYPE, index);
     }
     let mut outcome = Ok(());

@@ -24,7 +24,7 @@ pub mod reading;
 pub mod translate;
 pub mod write;
 
-pub use analyze::{Analyzed, analyze};
+pub use analyze::{Analyzed, UNTYPED_LIST, analyze, analyze_with_literals};
 pub use catalog::{Catalog, Scope, Session, SystemTable, TableColumn, Unlisted, UserTable};
 pub use evaluate::{Environment, evaluate};
 pub use local::Budget;

@@ -51,7 +51,9 @@ impl QuerySyntax {
         let mut parser = Parser::new(tokens)?;
         let mut query = parser.query()?;
         parser.finish()?;
-        query.placeholders = parser.placeholders.len();
+        let numbered = tokens.iter().filter(|token| token.kind == TokenKind::Parameter);
+        let numbers = numbered.filter_map(|token| token.text.trim_start_matches('$').parse().ok());
+        query.placeholders = numbers.max().unwrap_or(parser.placeholders.len());
         Ok(Self(query.into()))
     }
 }

@@ -6,6 +6,7 @@
 
 mod expr;
 mod query;
+mod scales;
 mod visit;
 mod walk;
 

@@ -6,7 +6,7 @@ use breccia_types::{Actor, RequestError};
 /// Converts the error of a request to the one that a PostgreSQL client receives.
 #[must_use]
 pub fn error_of(error: &RequestError) -> Error {
-    match error {
+    let converted = match error {
         RequestError::UnfitRow { key, reason } => {
             let message = format!("row {key:?} does not fit the table's columns: {reason}");
             let hint = "Correct the row or the columns. To skip such rows, run: \
@@ -24,7 +24,8 @@ pub fn error_of(error: &RequestError) -> Error {
             Error::new(state_of(error), "a shard did not respond in time")
         }
         _ => Error::new(state_of(error), error.to_string()),
-    }
+    };
+    converted.with_cause(error.clone())
 }
 
 fn state_of(error: &RequestError) -> SqlState {

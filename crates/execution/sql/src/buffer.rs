@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_postgres_values::Result;
 use bytes::Bytes;
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -13,6 +14,7 @@ use crate::delivery::deliver;
 use crate::error::SqlError;
 use crate::limits::{BUFFER_BYTES_FREE, LARGE_QUERIES_WAITING_MAX};
 use crate::memory::{Account, Charge};
+use crate::postgres::error_of;
 
 /// The state that the buffers of a node share while they are being filled.
 ///
@@ -67,15 +69,19 @@ impl Buffer {
     ///
     /// # Errors
     /// [`SqlError::Busy`], [`SqlError::OverLimit`], or an exceeded deadline.
-    pub async fn push(&mut self, chunk: Bytes) -> Result<(), SqlError> {
+    pub async fn push(&mut self, chunk: Bytes) -> Result<()> {
         let charge = self.account.reserve(chunk.len()).await;
-        let charge = charge.map_err(|error| SqlError::of_running(&error, &self.account))?;
+        let charge =
+            charge.map_err(|error| error_of(SqlError::of_running(&error, &self.account)))?;
         self.bytes += chunk.len();
         if self.turn.is_none() && self.bytes > BUFFER_BYTES_FREE {
             let permits = u32::try_from(chunk.len()).unwrap_or(u32::MAX);
             match Arc::clone(&self.shared.quota).try_acquire_many_owned(permits) {
                 Ok(quota) => self.quota.push(quota),
-                Err(_) => self.turn = Some(self.shared.beyond_quota.take(Some(self.within)).await?),
+                Err(_) => {
+                    let turn = self.shared.beyond_quota.take(Some(self.within)).await;
+                    self.turn = Some(turn.map_err(error_of)?);
+                }
             }
         }
         self.chunks.push((chunk, charge));
@@ -84,7 +90,7 @@ impl Buffer {
 
     /// The chunks, in order. Like any result, the stream ends with [`SqlError::Cancelled`] if it is
     /// left unread while other queries need the memory.
-    pub fn into_stream(self) -> BoxStream<'static, Result<Bytes, SqlError>> {
+    pub fn into_stream(self) -> BoxStream<'static, Result<Bytes>> {
         if self.bytes <= BUFFER_BYTES_FREE {
             let chunks: Vec<_> = self.chunks.into_iter().map(|(chunk, _)| Ok(chunk)).collect();
             return stream::iter(chunks).boxed();
@@ -94,6 +100,6 @@ impl Buffer {
             drop(std::mem::replace(&mut current, charge));
             Ok(chunk)
         });
-        deliver(chunks, self.account, &Handle::current())
+        deliver(chunks, self.account, &Handle::current()).map_err(error_of).boxed()
     }
 }

@@ -4,7 +4,7 @@ mod cell;
 
 use std::sync::Arc;
 
-use breccia_lookup::read_state_cell;
+use breccia_lookup::{StateColumn, read_state_cell};
 use breccia_monoid::Monoid;
 use breccia_shard::cells::{Cell, CellReader, Scalar, fields_of};
 use breccia_shard::reduce::{CollectionMember, Misfit};
@@ -20,7 +20,6 @@ use datafusion::error::Result;
 use self::cell::Builder;
 use crate::cut::StagePlan;
 use crate::lookup::{Condition, selection};
-use crate::monoids::StateColumn;
 use crate::relation::{KEY, Scan, Source};
 
 /// Collects rows into a batch. A row is invalid, and leaves the batch unchanged, if it does not

@@ -10,15 +10,11 @@ use std::sync::Arc;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, plan_err};
-use datafusion::logical_expr::planner::{
-    RelationPlanner, RelationPlannerContext, RelationPlanning,
-};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizerContext;
 use datafusion::physical_plan::ExecutionPlan;
-use datafusion::sql::sqlparser::ast::TableFactor;
 
 use crate::limits::{
     PLAN_COPIES_MAX, PLAN_DEPTH_MAX, PLAN_NODE_BYTES, PLAN_NODES_MAX, PLAN_OPERATORS_MAX,
@@ -135,27 +131,6 @@ impl OptimizerRule for CheckSize {
         _: &dyn OptimizerConfig,
     ) -> Result<Transformed<LogicalPlan>> {
         Size::of(&plan).map(|_| Transformed::no(plan))
-    }
-}
-
-/// Measures a `with` query before each use, because DataFusion's SQL planner visits all of it.
-#[derive(Debug)]
-pub(crate) struct CheckWithQueries;
-
-impl RelationPlanner for CheckWithQueries {
-    fn plan_relation(
-        &self,
-        table: TableFactor,
-        context: &mut dyn RelationPlannerContext,
-    ) -> Result<RelationPlanning> {
-        scratch::check_cancelled()?;
-        if let TableFactor::Table { name, args: None, .. } = &table
-            && let Ok(name) = context.object_name_to_table_reference(name.clone())
-            && let Some(plan) = context.get_cte(&name)
-        {
-            Size::of(plan)?;
-        }
-        Ok(RelationPlanning::Original(Box::new(table)))
     }
 }
 

@@ -1,25 +1,20 @@
 //! Encodes results as NDJSON, CSV or Arrow.
 
-mod csv;
+mod arrow;
 
-use std::str::FromStr;
-
+use breccia_postgres_dialect::tree::Output;
+use breccia_postgres_values::{Context, Error, Result, Type, Value, write_json, write_unquoted};
 use breccia_types::csv::CsvForm;
-use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::Schema;
-use datafusion::arrow::error::ArrowError;
-use datafusion::arrow::ipc::writer::StreamWriter;
-use datafusion::arrow::json::WriterBuilder as JsonWriterBuilder;
-use datafusion::arrow::json::writer::LineDelimited;
-use thiserror::Error;
+
+use self::arrow::ArrowWriter;
 
 /// The encoding of a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Format {
-    /// One JSON object per line. Null columns are included as `null`.
+    /// One JSON object per line, with the values that `to_json` gives.
     #[default]
     Ndjson,
-    /// CSV with a header line.
+    /// CSV with a header line, in which null is an empty field and the empty string is `""`.
     Csv,
     /// CSV in which no text can become a formula.
     Spreadsheet,
@@ -27,83 +22,127 @@ pub enum Format {
     Arrow,
 }
 
-/// The name of a format is not known.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{0:?} is not a valid format; use ndjson, csv or arrow")]
-pub struct UnknownFormat(String);
-
-impl FromStr for Format {
-    type Err = UnknownFormat;
-
-    fn from_str(text: &str) -> Result<Self, UnknownFormat> {
-        match text {
-            "ndjson" => Ok(Self::Ndjson),
-            "csv" => Ok(Self::Csv),
-            "arrow" => Ok(Self::Arrow),
-            _ => Err(UnknownFormat(text.to_owned())),
-        }
-    }
+/// Encodes a sequence of batches. Instants are written in UTC.
+pub struct Encoder {
+    writer: Writer,
+    types: Vec<Type>,
+    context: Context,
+    /// The bytes that precede the first rows, until they are returned.
+    header: Vec<u8>,
 }
 
-/// Encodes a sequence of batches.
-pub struct Encoder(Writer);
-
 enum Writer {
-    Ndjson,
-    Csv { form: CsvForm, is_begun: bool },
-    Arrow(Box<StreamWriter<Vec<u8>>>),
+    /// Has each column's name in quotes, with its colon.
+    Ndjson(Vec<String>),
+    Csv(CsvForm),
+    Arrow(Box<ArrowWriter>),
+}
+
+/// The lines of one batch.
+struct Lines<'a> {
+    out: Vec<u8>,
+    /// Holds one value at a time.
+    text: String,
+    types: &'a [Type],
+    context: &'a Context,
 }
 
 impl Encoder {
-    /// Creates an encoder for batches with this schema.
+    /// Creates an encoder for rows with these columns.
     ///
     /// # Errors
-    /// If the format cannot represent the schema.
-    pub fn new(format: Format, schema: &Schema) -> Result<Self, ArrowError> {
-        Ok(Self(match format {
-            Format::Ndjson => Writer::Ndjson,
-            Format::Csv => Writer::Csv { form: CsvForm::Exact, is_begun: false },
-            Format::Spreadsheet => Writer::Csv { form: CsvForm::Spreadsheet, is_begun: false },
-            Format::Arrow => Writer::Arrow(Box::new(StreamWriter::try_new(Vec::new(), schema)?)),
-        }))
+    /// If the format cannot represent the columns.
+    pub fn new(format: Format, columns: &[Output]) -> Result<Self> {
+        let names = columns.iter().map(|column| column.name.as_str());
+        let key = |name| format!("{}:", serde_json::Value::from(name));
+        let writer = match format {
+            Format::Ndjson => Writer::Ndjson(names.clone().map(key).collect()),
+            Format::Csv => Writer::Csv(CsvForm::Exact),
+            Format::Spreadsheet => Writer::Csv(CsvForm::Spreadsheet),
+            Format::Arrow => Writer::Arrow(Box::new(ArrowWriter::new(columns)?)),
+        };
+        let mut header = Vec::new();
+        if let Writer::Csv(form) = &writer {
+            form.write_header(&mut header, names).map_err(Error::internal)?;
+        }
+        let types = columns.iter().map(|column| column.ty).collect();
+        Ok(Self { writer, types, context: Context::default(), header })
     }
 
-    /// Encodes the next batch.
+    /// Encodes the next rows.
     ///
     /// # Errors
-    /// If the format cannot represent the type of a column.
-    pub fn encode(&mut self, batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
-        match &mut self.0 {
-            Writer::Ndjson => {
-                let builder = JsonWriterBuilder::new().with_explicit_nulls(true);
-                let mut writer = builder.build::<_, LineDelimited>(Vec::new());
-                writer.write(batch)?;
-                writer.finish()?;
-                Ok(writer.into_inner())
-            }
-            Writer::Csv { form, is_begun } => {
-                csv::encode(*form, batch, !std::mem::replace(is_begun, true))
-            }
-            Writer::Arrow(writer) => {
-                writer.write(batch)?;
-                Ok(std::mem::take(writer.get_mut()))
-            }
+    /// If the format cannot represent a value.
+    pub fn encode(&mut self, rows: &[Vec<Value>]) -> Result<Vec<u8>> {
+        let mut lines = Lines {
+            out: std::mem::take(&mut self.header),
+            text: String::new(),
+            types: &self.types,
+            context: &self.context,
+        };
+        match &mut self.writer {
+            Writer::Ndjson(keys) => rows.iter().try_for_each(|row| lines.json(keys, row))?,
+            Writer::Csv(form) => rows.iter().try_for_each(|row| lines.csv(*form, row))?,
+            Writer::Arrow(writer) => return writer.encode(rows, &self.context),
         }
+        Ok(lines.out)
     }
 
-    /// The bytes that come after the last rows.
+    /// Returns the bytes that come after the last rows.
     ///
     /// # Errors
-    /// If the format cannot represent the schema.
-    pub fn finish(self, schema: &Schema) -> Result<Vec<u8>, ArrowError> {
-        match self.0 {
-            Writer::Ndjson => Ok(Vec::new()),
-            Writer::Csv { is_begun: true, .. } => Ok(Vec::new()),
-            // An empty result still has a header.
-            Writer::Csv { form, is_begun: false } => {
-                csv::encode(form, &RecordBatch::new_empty(schema.clone().into()), true)
-            }
-            Writer::Arrow(writer) => writer.into_inner(),
+    /// If the format cannot be completed.
+    pub fn finish(self) -> Result<Vec<u8>> {
+        match self.writer {
+            Writer::Ndjson(_) | Writer::Csv(_) => Ok(self.header),
+            Writer::Arrow(writer) => writer.finish(),
         }
+    }
+}
+
+impl Lines<'_> {
+    fn json(&mut self, keys: &[String], row: &[Value]) -> Result<()> {
+        self.out.push(b'{');
+        for (position, ((key, value), &ty)) in keys.iter().zip(row).zip(self.types).enumerate() {
+            self.out.extend((position > 0).then_some(b','));
+            self.out.extend_from_slice(key.as_bytes());
+            match value {
+                // A stored value can be longer than any that a function computes.
+                Value::Text(text) if !matches!(ty, Type::JSON | Type::JSONB) => {
+                    serde_json::to_writer(&mut self.out, text).map_err(Error::internal)?;
+                }
+                Value::Int(number) if ty.is_integer() => {
+                    serde_json::to_writer(&mut self.out, number).map_err(Error::internal)?;
+                }
+                _ => {
+                    self.text.clear();
+                    write_json(value, ty, self.context, &mut self.text)?;
+                    // A `json` value keeps its line breaks, which are only white space.
+                    let on_one_line =
+                        |byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte };
+                    self.out.extend(self.text.bytes().map(on_one_line));
+                }
+            }
+        }
+        self.out.extend_from_slice(b"}\n");
+        Ok(())
+    }
+
+    fn csv(&mut self, form: CsvForm, row: &[Value]) -> Result<()> {
+        for (position, (value, &ty)) in row.iter().zip(self.types).enumerate() {
+            self.text.clear();
+            let text: &str = match value {
+                Value::Null => "",
+                Value::Text(text) => text,
+                _ => {
+                    write_unquoted(value, ty, self.context, &mut self.text)?;
+                    &self.text
+                }
+            };
+            let is_quoted = text.is_empty() && !value.is_null();
+            form.write_field(&mut self.out, position, text, is_quoted).map_err(Error::internal)?;
+        }
+        self.out.push(b'\n');
+        Ok(())
     }
 }

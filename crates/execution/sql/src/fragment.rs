@@ -29,7 +29,6 @@ use thiserror::Error;
 use crate::cut::StagePlan;
 use crate::limits::{FRAGMENT_BYTES_MAX, FRAGMENT_DEPTH_MAX, FRAGMENT_NODES_MAX, PLAN_BYTES};
 use crate::memory::{Account, Charge, scratch};
-use crate::sizes::transfer::Wrapper;
 use crate::stack::on_large_stack;
 
 const VERSION: u8 = 1;
@@ -95,7 +94,6 @@ struct Decoder<'a> {
     left: Header,
     programs: Vec<Arc<Program>>,
     modules: &'a Arc<Modules>,
-    wrapper: Wrapper,
 }
 
 impl Fragment {
@@ -172,7 +170,7 @@ impl Fragment {
         let programs = from.take_option(Reader::take_text)?;
         let programs = programs.as_deref().map(Program::decode_all).transpose()?;
         let programs = programs.into_iter().flatten().map(Arc::new).collect();
-        let mut decoder = Decoder { from, left, programs, modules, wrapper: Wrapper::default() };
+        let mut decoder = Decoder { from, left, programs, modules };
         let plan = decoder.take_operators(scanned.leaf)?;
         decoder.from.finish()?;
         let stage = StagePlan::of(&plan).ok_or(invalid("order of operators"))?;

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-/// Notes that are returned with the result of a query.
-pub(crate) const NOTES_MAX: usize = 8;
 /// Rows in a batch that is handed from one operator to the next.
 pub(crate) const BATCH_ROWS: usize = 8_192;
 /// Rows in a batch that is read for a page, if the query may make each row longer.
@@ -57,15 +55,6 @@ pub(crate) const FUNCTION_BYTES_MAX: usize = 64 << 20;
 
 /// The centroids of an approximate percentile. Each group reserves 16 bytes for each.
 pub(crate) const CENTROIDS_MAX: i64 = 1000;
-/// Calls in one query that may each produce [`FUNCTION_BYTES_MAX`]. If a query has more, its
-/// batches and the limit of each call shrink in proportion.
-pub(crate) const FUNCTIONS_AT_ONCE: usize = 8;
-/// Bytes that a value of a fixed-size type may have.
-pub(crate) const FIXED_TYPE_BYTES_MAX: usize = 1 << 20;
-/// Pairs of characters that one call of a function may compare, which takes about ten seconds.
-pub(crate) const FUNCTION_STEPS_MAX: f64 = 1e10;
-/// Bytes of a query's text.
-pub(crate) const QUERY_BYTES_MAX: usize = 256 << 10;
 /// Bytes of the operators that are sent to the shards for one stage. Operators that exceed a limit
 /// of fragments run on the gateway.
 pub(crate) const FRAGMENT_BYTES_MAX: usize = 8 << 20;
@@ -75,7 +64,7 @@ pub(crate) const FRAGMENT_NODES_MAX: usize = 1 << 17;
 pub(crate) const FRAGMENT_DEPTH_MAX: usize = 3_000;
 /// Bytes that all queries on a node may use together, however small its memory budget is.
 pub(crate) const SHARED_BYTES_MIN: usize = 128 << 20;
-/// Bytes that a query is charged for its plan, and how many more for each byte of its text.
+/// Bytes that a query is charged for its plan, and how many more for each unit of its weight.
 pub(crate) const PLAN_BYTES: (usize, usize) = (64 << 10, 64);
 /// Bytes that a query is charged for each column and each node of an expression in its plan.
 pub(crate) const PLAN_NODE_BYTES: usize = 192;
@@ -114,29 +103,6 @@ pub(crate) const BUFFER_BYTES_FREE: usize = 64 << 10;
 /// Index entries that a lookup may read in one shard, however large the table is.
 pub(crate) const LOOKUP_ENTRIES_MAX: usize = 65_536;
 
-/// Bytes of the text of a statement on the short path.
-pub(crate) const SHORT_TEXT_BYTES_MAX: usize = 8 << 10;
-/// Bytes of the parameters of a statement on the short path, counting each use.
-pub(crate) const SHORT_PARAMETER_BYTES_MAX: usize = 60 << 10;
-/// Columns that a statement on the short path reads.
-pub(crate) const SHORT_COLUMNS_MAX: usize = 256;
-/// Tests and parentheses in the filter of a statement on the short path.
-pub(crate) const SHORT_TESTS_MAX: usize = 32;
-/// Levels of parentheses in the filter of a statement on the short path.
-pub(crate) const SHORT_DEPTH_MAX: usize = 8;
-/// Rows of a result on the short path, including its offset, and values in a list.
-pub(crate) const SHORT_ROWS_MAX: usize = 1_000;
-/// Bytes of a result on the short path, and of each row that it reads.
-pub(crate) const SHORT_BYTES_MAX: usize = 512 << 10;
-/// Index entries that the short path reads in one shard.
-pub(crate) const SHORT_ENTRIES_MAX: usize = 2_048;
-/// Lookups by index that a node runs on the short path at a time.
-pub(crate) const SHORT_LOOKUPS_AT_ONCE: usize = 32;
-/// How long the short path may take before the query starts again on the full path.
-pub(crate) const SHORT_TIME_MAX: Duration = Duration::from_secs(5);
-/// Bytes of compiled statements that a node caches.
-pub(crate) const SHORT_CACHE_BYTES: usize = 4 << 20;
-
 /// The resources for queries on a node.
 ///
 /// All queries and stages on the node together use at most 1.2 times `memory_bytes` times
@@ -173,30 +139,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_manual_has_the_limits_of_the_short_path() {
-        let page = include_str!("../../../../docs/sql-short-path.md").replace(',', "");
-        for part in [
-            format!("| {} KiB {SHORT_COLUMNS_MAX} columns", SHORT_TEXT_BYTES_MAX >> 10),
-            format!("{SHORT_TESTS_MAX} tests and groups and {SHORT_DEPTH_MAX} levels"),
-            format!("| parameters | {} KiB |", SHORT_PARAMETER_BYTES_MAX >> 10),
-            format!("list | {SHORT_ROWS_MAX} |"),
-            format!("read | {} KiB |", SHORT_BYTES_MAX >> 10),
-            format!("shard | {SHORT_ENTRIES_MAX} |"),
-            format!("| time | {} s", SHORT_TIME_MAX.as_secs()),
-            format!("runs {SHORT_LOOKUPS_AT_ONCE} lookups"),
-            format!("{} MiB of compiled", SHORT_CACHE_BYTES >> 20),
-        ] {
-            assert!(page.contains(&part), "docs/sql-short-path.md lacks {part:?}");
-        }
-    }
-
-    #[test]
     fn the_manual_has_these_limits() {
         let page = include_str!("../../../../docs/limits.md").replace(',', "");
         let queries_at_once = Limits::default().queries_at_once;
         assert_eq!(QUERIES_WAITING_MAX, 1_024);
         for row in [
-            format!("| query length | {} KiB |", QUERY_BYTES_MAX >> 10),
             format!("| concurrent queries computing their first rows | {queries_at_once}, "),
             format!(
                 "| {PLAN_OPERATORS_MAX} operators in {PLAN_DEPTH_MAX} levels; {PLAN_NODES_MAX} \

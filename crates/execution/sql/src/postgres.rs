@@ -1,4 +1,4 @@
-//! Runs the queries of PostgreSQL's clients, which `breccia-postgres-dialect` has translated.
+//! Connects the engine to `breccia-postgres-dialect`: its plans, programs, values and errors.
 //!
 //! The gateway registers a translation's programs as `functions` and `aggregates`, and builds its
 //! logical plan in `lower`. Each fragment carries the programs that it calls.
@@ -20,7 +20,7 @@ use breccia_postgres_values::{Error, Value};
 
 pub use errors::error_of;
 pub(crate) use errors::{raised, with_advice};
-pub(crate) use functions::{Function as ProgramFunction, register, register_built_in};
+pub(crate) use functions::{Function as ProgramFunction, built_in_functions, register};
 pub(crate) use lower::lower;
 pub use stored_column::StoredColumn;
 pub(crate) use tables::check_tables;

@@ -1,32 +1,28 @@
 //! Runs queries and returns their results.
 
 mod copies;
-mod postgres;
 mod report;
 mod restart;
 mod sampling;
-mod short;
-mod text;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_functions::Functions;
 use breccia_node::{Consistency, Node, RequestContext};
 use breccia_postgres_dialect::Translation;
-use breccia_postgres_dialect::translate::Program;
+use breccia_postgres_dialect::explain::Node as PlanNode;
+use breccia_postgres_values::Error;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
-use breccia_types::reduce::{Gaps, Meter, Misfits};
+use breccia_types::reduce::{Gaps, Misfits};
 use breccia_types::{RequestError, Table};
-use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
-use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::AggregateUDF;
 use datafusion::physical_plan::ExecutionPlan;
-use futures::future::BoxFuture;
-use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,23 +33,21 @@ use crate::buffer::{Buffer, Buffers};
 use crate::columns::recent::RecentColumns;
 use crate::columns::warm;
 use crate::error::SqlError;
-use crate::explain::{self, Explain};
 use crate::function::aggregate;
 use crate::gather::{Gather, Gatherer};
 use crate::leaf::Leaf;
-use crate::limits::{LARGE_QUERIES_WAITING_MAX, Limits, QUERIES_WAITING_MAX, QUERY_BYTES_MAX};
+use crate::limits::{LARGE_QUERIES_WAITING_MAX, Limits, QUERIES_WAITING_MAX};
 use crate::memory::{Account, Memory, Role};
 use crate::overlay::Overlay;
-use crate::parameter::Parameter;
-use crate::postgres::plan;
+use crate::postgres::results::Results;
+use crate::postgres::{Event, Mode, check_tables, error_of, lower, plan, register, with_advice};
 use crate::running::{Job, Workers, interruptible};
 use crate::session::{self, PARTITIONS};
-use crate::short::ShortPath;
 use crate::spill::Disk;
 use crate::split::with_short_batches;
 use crate::stage::Stage;
 use crate::typed::{Schemas, schemas_of};
-use crate::{guard, nesting, notes, sizes};
+use crate::{guard, sizes};
 
 /// Runs queries over the tables of this node's cluster. Every node must have been opened with the
 /// reductions of [`with_stages`](crate::with_stages).
@@ -74,8 +68,6 @@ pub struct Sql {
     disk: Option<Arc<Disk>>,
     /// Whether [`Asked::within`] limits the reading of a whole table, rather than each step of it.
     has_deadline: bool,
-    short_path: Arc<ShortPath>,
-    tries_short_path: bool,
     is_consistent: bool,
     overlay: Option<Overlay>,
 }
@@ -102,15 +94,14 @@ impl Default for Asked {
 }
 
 /// The streamed result of a query.
-pub struct Answer {
-    /// The columns.
-    pub schema: SchemaRef,
+pub(crate) struct Answer {
+    pub(crate) schema: SchemaRef,
     /// The rows, in batches of about 1 MiB at most. Dropping the stream stops the work on all
     /// nodes. If the stream is left unread while other queries need its memory, it ends with
     /// [`SqlError::Cancelled`].
-    pub batches: BoxStream<'static, Result<RecordBatch, SqlError>>,
-    /// Statistics of the query, which are complete once all rows have been read.
-    pub report: Report,
+    pub(crate) batches: BoxStream<'static, Result<RecordBatch, SqlError>>,
+    /// The plan, if the query is explained.
+    pub(crate) plan: Option<Box<PlanNode>>,
 }
 
 /// A query that was planned.
@@ -119,37 +110,20 @@ pub(crate) struct Planned {
     pub(crate) job: Job,
     pub(crate) stages: Vec<Stage>,
     pub(crate) gatherer: Arc<Gatherer>,
-    /// In an `explain`, how the query would run on the short path.
-    pub(crate) short_route: Option<String>,
-    notes: Vec<String>,
 }
 
 /// A query that is about to be planned.
 #[derive(Clone)]
 struct Request {
-    /// The text, or nothing for a translation.
-    sql: String,
-    /// A query in PostgreSQL's dialect, and whether it is only to be explained.
-    translated: Option<(Arc<Translation>, Option<Explain>)>,
-    parameters: Vec<Parameter>,
+    translation: Arc<Translation>,
+    mode: Mode,
     asked: Asked,
-    meter: Arc<Meter>,
+    report: Report,
     account: Arc<Account>,
     /// Empty until the tables have been listed.
     schemas: Schemas,
     /// When the present attempt times out, once it has begun and if the client has a deadline.
     deadline: Option<tokio::time::Instant>,
-}
-
-impl Request {
-    /// The length of the text, or its counterpart for a translation.
-    fn length(&self) -> usize {
-        self.translated.as_ref().map_or(self.sql.len(), |(it, _)| it.plan.weight())
-    }
-
-    fn programs(&self) -> &[Arc<Program>] {
-        self.translated.as_ref().map_or(&[], |(it, _)| &it.programs)
-    }
 }
 
 impl Sql {
@@ -161,8 +135,6 @@ impl Sql {
         Self {
             disk: node.reductions().scratch().map(|scratch| Arc::new(Disk(Arc::clone(scratch)))),
             has_deadline: true,
-            short_path: Arc::new(ShortPath::new(Arc::clone(&memory))),
-            tries_short_path: true,
             is_consistent: false,
             overlay: None,
             node,
@@ -205,54 +177,44 @@ impl Sql {
         Self { is_consistent: true, ..self }
     }
 
-    /// Waits for a turn, then plans the query and starts to run it. `meter` reports the progress of
-    /// its stages.
-    ///
-    /// # Errors
-    /// [`SqlError::Invalid`], [`SqlError::TooLong`] or [`SqlError::Busy`], before anything has run.
-    /// [`SqlError::Request`] if the snapshots of the shards cannot be taken.
-    /// The result stream may end with any other error.
-    pub fn query<'a>(
-        &'a self,
-        sql: &'a str,
-        asked: &'a Asked,
-        meter: &'a Arc<Meter>,
-    ) -> BoxFuture<'a, Result<Answer, SqlError>> {
-        self.query_with(sql, Vec::new(), asked, meter)
+    /// Returns a copy whose queries run inside a transaction: they see its rows, and record the
+    /// reads that its commit must guard.
+    #[must_use]
+    pub fn with_overlay(self, overlay: Overlay) -> Self {
+        Self { overlay: Some(overlay), ..self }
     }
 
-    /// Runs a query like [`Sql::query`], with the values of its placeholders.
+    /// Runs a query with the permissions of this engine's node handle, and keeps `report` up to
+    /// date. The query waits for a turn when the stream is first polled, and stops on all nodes
+    /// when the stream is dropped. A stream that is left unread while other queries need its
+    /// memory ends with an error.
+    pub fn query(
+        &self,
+        translation: Translation,
+        asked: Asked,
+        mode: Mode,
+        report: Report,
+    ) -> BoxStream<'static, Result<Event, Error>> {
+        let request = Request {
+            translation: Arc::new(translation),
+            mode,
+            account: self.memory.account(Role::Query, asked.within),
+            asked,
+            report,
+            schemas: Schemas::new(),
+            deadline: None,
+        };
+        let started = stream::once(self.clone().results(request));
+        let events = started.map_ok(|results| stream::try_unfold(results, step)).try_flatten();
+        events.map_err(with_advice).boxed()
+    }
+
+    /// Rejects a statement until the cluster's upgrade is finished.
     ///
     /// # Errors
-    /// Those of [`Sql::query`]. The query is invalid unless it uses exactly these parameters.
-    pub fn query_with<'a>(
-        &'a self,
-        sql: &'a str,
-        parameters: Vec<Parameter>,
-        asked: &'a Asked,
-        meter: &'a Arc<Meter>,
-    ) -> BoxFuture<'a, Result<Answer, SqlError>> {
-        Box::pin(async move {
-            if sql.len() > QUERY_BYTES_MAX {
-                return Err(SqlError::TooLong { bytes: sql.len() });
-            }
-            self.node.cluster().check_sql_available().await?;
-            let account = self.memory.account(Role::Query, asked.within);
-            let (asked, meter) = (asked.clone(), Arc::clone(meter));
-            let this = self.clone();
-            let schemas = Schemas::new();
-            let request = Request {
-                sql: sql.to_owned(),
-                translated: None,
-                parameters,
-                asked,
-                meter,
-                account,
-                schemas,
-                deadline: None,
-            };
-            detached(this.start_on_any_path(request)).await
-        })
+    /// SQLSTATE 57P03, or the error of reading the cluster's feature level.
+    pub async fn check_available(&self) -> Result<(), Error> {
+        self.node.cluster().check_sql_available().await.map_err(|error| error_of(error.into()))
     }
 
     /// An empty buffer for an encoded result that must be complete before it is sent. It waits for
@@ -262,12 +224,22 @@ impl Sql {
         Buffer::new(Arc::clone(&self.buffers), self.memory.account(Role::Query, within), within)
     }
 
+    async fn results(self, request: Request) -> Result<Results, Error> {
+        self.check_available().await?;
+        let translation = Arc::clone(&request.translation);
+        let report = request.report.clone();
+        let locker = self.overlay.clone().filter(|_| !translation.locked_tables.is_empty());
+        let answer = detached(self.start_restartable(request)).await.map_err(error_of)?;
+        Ok(Results::new(&translation, answer, report, locker))
+    }
+
     async fn start(self, mut request: Request) -> Result<Answer, SqlError> {
         let mut begun = tokio::time::Instant::now();
         let (within, account) = (request.asked.within, Arc::clone(&request.account));
-        let values: usize = request.parameters.iter().map(Parameter::bytes).sum();
-        let translation = request.translated.as_ref().map(|(it, _)| Arc::clone(it));
-        let text = 2 * (request.length() + values) + sizes::program_bytes(request.programs());
+        let translation = Arc::clone(&request.translation);
+        let mode = request.mode;
+        let report = request.report.clone();
+        let text = 2 * translation.plan.weight() + sizes::program_bytes(&translation.programs);
         let text = account.reserve(text).await;
         let _text = text.map_err(|error| SqlError::of_running(&error, &account))?;
         let patience = self.has_deadline.then_some(within);
@@ -278,11 +250,7 @@ impl Sql {
         let context = breccia_node::RequestContext::default();
         let context = begun.checked_add(within).map_or(context, |at| context.with_deadline(at));
         let (this, tables) = (self.clone(), context.scope(self.tables(&request.asked)).await?);
-        let words = request.sql.to_lowercase();
-        let is_named = |name: &str| match &translation {
-            Some(it) => it.tables.iter().any(|table| table.name == name),
-            None => words.contains(&name.to_lowercase()),
-        };
+        let is_named = |name: &str| translation.tables.iter().any(|table| table.name == name);
         let tables = copies::with_previous(&self.node, tables, is_named)?;
         request.schemas = schemas_of(&self.node, &tables);
         context.scope(self.node.catalog().settle_tables(&tables, &is_named)).await?;
@@ -295,15 +263,16 @@ impl Sql {
         // Dropping this future does not stop the planner's thread, which holds the turn.
         let stop_planner = account.cancelled.clone().drop_guard();
         let planning = tokio::task::spawn_blocking(move || this.plan(&request, &tables, turn));
-        let (mut planned, explain) = planning.await.map_err(|error| SqlError::failed(&error))??;
+        let mut planned = planning.await.map_err(|error| SqlError::failed(&error))??;
         stop_planner.disarm();
-        if explain != Some(Explain::Plan) && planned.stages.iter().any(Stage::may_return_table) {
+        report.follow(&planned.gatherer.reports);
+        if mode != Mode::Explain && planned.stages.iter().any(Stage::may_return_table) {
             let is_scan = guard::is_streaming(&planned.job.plan);
             let turns = if is_scan { &self.scan_turns } else { &self.large_turns };
             drop(planned.job.turn);
             planned.job.turn = turns.take(patience).await?;
         }
-        if explain != Some(Explain::Plan) {
+        if mode != Mode::Explain {
             if let Some(overlay) = &self.overlay {
                 let read = planned.gatherer.substitute(overlay, &planned.stages, &account).await;
                 read.map_err(|error| SqlError::of_running(&error, &account))?;
@@ -311,11 +280,10 @@ impl Sql {
             let prepared = planned.gatherer.prepare(&planned.job.plan, &planned.stages).await;
             prepared.map_err(|error| SqlError::of_running(&error, &account))?;
         }
-        match (explain, translation) {
-            (None, _) => planned.answer(&self.workers),
-            (Some(how), Some(it)) => plan::answer(planned, how, &it, &self.workers).await,
-            (Some(how), None) => explain::answer(planned, how, &self.workers).await,
+        if mode == Mode::Rows {
+            return planned.answer(&self.workers);
         }
+        plan::answer(planned, mode, &translation, &self.workers).await
     }
 
     async fn tables(&self, asked: &Asked) -> Result<Vec<Arc<Table>>, RequestError> {
@@ -329,30 +297,28 @@ impl Sql {
         Ok(catalog.known_tables())
     }
 
-    /// The plan of a query, and whether it is only to be explained. Takes milliseconds.
+    /// Plans a query, which takes milliseconds.
     fn plan(
         &self,
         request: &Request,
         tables: &[Arc<Table>],
         turn: Turn,
-    ) -> Result<(Planned, Option<Explain>), SqlError> {
-        let Request { sql, account, .. } = request;
-        if request.translated.is_none() {
-            nesting::check(sql)?;
-        }
+    ) -> Result<Planned, SqlError> {
+        let Request { translation, schemas, account, .. } = request;
         let runtime = Handle::current();
-        let planned = sizes::planning(request.length(), account, || {
+        let planned = sizes::planning(translation.plan.weight(), account, || {
             let _entered = runtime.enter();
-            match &request.translated {
-                Some((translation, how)) => {
-                    Ok((self.plan_translated(request, translation, tables, turn)?, *how))
-                }
-                None => self.plan_text(request, tables, turn),
-            }
+            check_tables(&translation.tables, tables, schemas)?;
+            let mut state = session::open(self.aggregates())?;
+            register(&mut state, &translation.programs)?;
+            state.config_mut().set_extension(Arc::new(self.sampler(request)));
+            let logical = lower(translation, &state, tables, schemas)?;
+            let plan = session::plan(&mut state, &logical)?;
+            self.divide(request, (&plan, &state), turn)
         });
         planned.map_err(|error| match account.refusal() {
             Some(_) => SqlError::of_running(&error, account),
-            None => SqlError::of_planning(&error, sql),
+            None => SqlError::of_planning(&error),
         })
     }
 
@@ -369,12 +335,13 @@ impl Sql {
         (plan, state): (&Arc<dyn ExecutionPlan>, &SessionState),
         turn: Turn,
     ) -> Result<Planned, DataFusionError> {
-        let Request { asked, meter, account, .. } = request;
-        let plan_memory = sizes::charge_plan(request.length(), request.programs(), plan, account)?;
+        let Request { translation, asked, report, account, .. } = request;
+        let weight = translation.plan.weight();
+        let plan_memory = sizes::charge_plan(weight, &translation.programs, plan, account)?;
         // Samples may have waited for a shard.
         let left = request.deadline.map(|at| at.duration_since(tokio::time::Instant::now()));
         let within = left.unwrap_or(asked.within);
-        let gatherer = self.gatherer(&Asked { within, ..asked.clone() }, meter);
+        let gatherer = self.gatherer(&Asked { within, ..asked.clone() }, &report.meter);
         let mut stages = Vec::new();
         let modules = self.functions.modules();
         let rest = Stage::cut(account, plan, (state, modules), &mut |stage, plan| {
@@ -388,8 +355,13 @@ impl Sql {
         let context = session::context(state.config(), account, limit, disk)?;
         let (plan, account) = (guard::guarded(&rest)?, Arc::clone(account));
         let job = Job { plan, context, account, plan_memory, turn };
-        Ok(Planned { job, stages, gatherer, short_route: None, notes: notes::of(state) })
+        Ok(Planned { job, stages, gatherer })
     }
+}
+
+async fn step(mut results: Results) -> Result<Option<(Event, Results)>, Error> {
+    let event = results.next().await?;
+    Ok(event.map(|event| (event, results)))
 }
 
 /// Starts a query in a task, because its caller may be polled at the pace of a client.
@@ -402,56 +374,14 @@ async fn detached(
 
 impl Planned {
     pub(crate) fn answer(self, workers: &Workers) -> Result<Answer, SqlError> {
-        let (schema, report) = (self.job.plan.schema(), self.report());
-        let batches = workers.run(self.job)?;
-        let Some(named) = with_own_names(&schema) else {
-            return Ok(Answer { schema, batches, report });
-        };
-        let schema = Arc::clone(&named);
-        let rename = move |batch: RecordBatch| {
-            let rows = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-            let columns = batch.columns().to_vec();
-            let renamed = RecordBatch::try_new_with_options(Arc::clone(&named), columns, &rows);
-            renamed.map_err(|error| SqlError::Failed { reason: error.to_string() })
-        };
-        let batches = batches.map(move |batch| batch.and_then(&rename)).boxed();
-        Ok(Answer { schema, batches, report })
+        let schema = self.job.plan.schema();
+        Ok(Answer { schema, batches: workers.run(self.job)?, plan: None })
     }
 
     /// Runs the query only for its measurements.
     pub(crate) async fn discard_rows(self, workers: &Workers) -> Result<(), SqlError> {
         self.answer(workers)?.batches.try_for_each(|_| std::future::ready(Ok(()))).await
     }
-
-    /// The statistics of the stages, which are updated as they run.
-    pub(crate) fn report(&self) -> Report {
-        let stages = Arc::new(Arc::clone(&self.gatherer.reports).into());
-        Report { stages, notes: self.notes.clone(), is_short: false, plan: None }
-    }
-}
-
-/// Returns the schema with unique column names, or `None` if they are already unique. A join can
-/// produce two columns with the same name, and JSON readers would keep only the last one.
-fn with_own_names(schema: &Schema) -> Option<SchemaRef> {
-    let mut names = BTreeSet::new();
-    let is_own = |field: &Arc<Field>| names.insert(field.name().clone());
-    if schema.fields().iter().all(is_own) {
-        return None;
-    }
-    let given: BTreeSet<&String> = schema.fields().iter().map(|field| field.name()).collect();
-    let mut taken = BTreeSet::new();
-    let fields = schema.fields().iter().map(|field| {
-        let mut name = field.name().clone();
-        let mut count = 1;
-        while !taken.insert(name.clone()) {
-            count += 1;
-            let next = format!("{}_{count}", field.name());
-            // Skip a name that another column already has.
-            name = if given.contains(&next) { name } else { next };
-        }
-        field.as_ref().clone().with_name(name)
-    });
-    Some(Arc::new(Schema::new_with_metadata(fields.collect::<Vec<_>>(), schema.metadata().clone())))
 }
 
 #[cfg(test)]

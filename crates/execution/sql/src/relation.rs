@@ -3,7 +3,7 @@
 //! Every table has `_key` and `_value`, which hold its key and value as text. In a monoid table,
 //! `_value` is the readable form of the state. A versioned table also has `_version`, the timestamp
 //! of the latest version. The declared columns come before `_value`. The table of a Redis database
-//! ends with `_type`, and a monoid table with the [typed columns](crate::monoids) that a query names.
+//! ends with `_type`, and a monoid table with the numeric columns that a query names.
 //!
 //! A typed table has the columns of its schema, followed by any others that a query names.
 
@@ -12,25 +12,26 @@ use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use breccia_lookup::TYPE;
 pub(crate) use breccia_lookup::{KEY, VALUE, VERSION, declared_columns};
+use breccia_lookup::{StateColumn, TYPE};
 use breccia_schema::{Key, Schema as TableSchema};
 use breccia_types::redis::Database;
 use breccia_types::reduce::KeyRange;
 use breccia_types::{Column, ColumnType, DecimalType, Table, TableKind};
-use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result, internal_err};
 use datafusion::execution::TaskContext;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::{ExecutionPlan, SendableRecordBatchStream};
 
-use crate::corrections::instants::INSTANT;
 use crate::keys;
 use crate::leaf::{Leaf, Origin};
-use crate::monoids::StateColumn;
 use crate::session::PARTITIONS;
 use crate::view::View;
+
+/// The type of timestamps, whose range is 290,000 years.
+const INSTANT: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
 /// The column of raw states, which only `states()` has.
 const STATE: &str = "_state";
@@ -187,10 +188,9 @@ impl Source {
     }
 
     pub(crate) fn field(&self) -> Field {
-        let instant = INSTANT;
         match self {
             Self::Key => Field::new(KEY, DataType::Utf8, false),
-            Self::Version => Field::new(VERSION, instant, false),
+            Self::Version => Field::new(VERSION, INSTANT, false),
             Self::Value => Field::new(VALUE, DataType::Utf8, false),
             Self::State => Field::new(STATE, DataType::Binary, false),
             Self::Type | Self::Name => Field::new(self.name(), DataType::Utf8, false),
@@ -202,7 +202,7 @@ impl Source {
                     ColumnType::Boolean => DataType::Boolean,
                     ColumnType::Integer => DataType::Int64,
                     ColumnType::Float => DataType::Float64,
-                    ColumnType::Timestamp => instant,
+                    ColumnType::Timestamp => INSTANT,
                     ColumnType::Date => DataType::Date32,
                     ColumnType::Decimal(decimal) => decimal_type(decimal),
                     ColumnType::Text | ColumnType::Json => DataType::Utf8,

@@ -16,7 +16,7 @@ use breccia_node::Node;
 use breccia_shard::reduce::{Pause, Reduce, ReduceError, Reductions, Rows, unversioned};
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{ReductionId, TableId};
+use breccia_types::{ReductionId, RequestError, ShardId, TableId};
 use bytes::Bytes;
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::SchemaRef;
@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use crate::columns::recent::RecentColumns;
 use crate::columns::warm::Rebuild;
 use crate::cut::{StagePlan, cut};
-use crate::error::{MEMORY_ADVICE, SqlError, words};
+use crate::error::{MEMORY_ADVICE, words};
 use crate::estimate::Sampling;
 use crate::fragment::Fragment;
 use crate::limits::{
@@ -40,7 +40,6 @@ use crate::limits::{
 use crate::lookup::{self, Accesses, Choice, NoIndex};
 use crate::memory::{Account, Charge, Memory, Refusal, Role};
 use crate::ranges::KeySet;
-use crate::short::IndexedSelection;
 use crate::sieve::Sieve;
 use crate::{session, widths};
 use found::{Found, leading_keys};
@@ -112,7 +111,7 @@ struct Request {
 /// Adds the stages of queries to `reductions`. `modules` is the node's cache of compiled functions.
 #[must_use]
 pub fn with_stages(reductions: Reductions, modules: Arc<Modules>) -> Reductions {
-    let reductions = reductions.with::<Rebuild>().with::<IndexedSelection>();
+    let reductions = reductions.with::<Rebuild>();
     reductions.with_decoder(Stage::ID, move |request| {
         let request = unversioned(Stage::VERSION, request)?;
         Ok(Box::new(Stage::of(request, Arc::clone(&modules))?))
@@ -377,7 +376,7 @@ impl Reduce for Stage {
         match self.combined([left, right], &account) {
             Ok(combined) => Self::unless_too_large(combined),
             Err(error) if account.is_busy(&error) => {
-                Err(ReduceError::Stated(SqlError::Busy.into()))
+                Err(ReduceError::Stated(RequestError::Busy { shard: ShardId::META }))
             }
             Err(error) => Err(refused(error)),
         }

@@ -1,48 +1,20 @@
-//! SQL functions for the states of monoid tables: `merge(state)` merges many states into one,
-//! `present(state)` returns the readable form of a state, and `frequency(state, item)` estimates
-//! the count of an item in a Count-Min sketch.
+//! The aggregate `merge`, which merges the states of a monoid table.
 
 use std::sync::Arc;
 
 use breccia_monoid::Monoid;
-use breccia_postgres_dialect::own::states;
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, StringBuilder, UInt64Builder};
+use datafusion::arrow::array::{ArrayRef, AsArray};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue, exec_datafusion_err, internal_err, plan_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, ColumnarValue, ScalarUDF, Signature, Volatility,
-    create_udf,
+    Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility,
 };
-
-use crate::json::failed;
 
 /// The aggregate `merge`.
 pub(crate) fn merge() -> AggregateUDF {
     let signature = Signature::exact(vec![DataType::Binary], Volatility::Immutable);
     AggregateUDF::new_from_impl(Merge { signature })
-}
-
-/// The function `present`.
-pub(crate) fn present() -> ScalarUDF {
-    create_udf(
-        "present",
-        vec![DataType::Binary],
-        DataType::Utf8,
-        Volatility::Immutable,
-        Arc::new(presented),
-    )
-}
-
-/// The function `frequency`.
-pub(crate) fn frequency() -> ScalarUDF {
-    create_udf(
-        "frequency",
-        vec![DataType::Binary, DataType::Utf8],
-        DataType::UInt64,
-        Volatility::Immutable,
-        Arc::new(estimated),
-    )
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -117,27 +89,4 @@ impl Accumulator for Merging {
     fn size(&self) -> usize {
         size_of_val(self) + self.state.as_ref().map_or(0, Vec::capacity)
     }
-}
-
-fn presented(args: &[ColumnarValue]) -> Result<ColumnarValue> {
-    let [states] = args else { return plan_err!("present takes a state") };
-    let states = states.to_array(1)?;
-    let mut shown = StringBuilder::with_capacity(states.len(), 0);
-    for state in states.as_binary::<i32>() {
-        shown.append_option(state.map(states::present).transpose().map_err(failed)?);
-    }
-    Ok(ColumnarValue::Array(Arc::new(shown.finish())))
-}
-
-fn estimated(args: &[ColumnarValue]) -> Result<ColumnarValue> {
-    let arrays = ColumnarValue::values_to_arrays(args)?;
-    let [states, items] = arrays.as_slice() else {
-        return plan_err!("frequency takes a state and an item");
-    };
-    let mut counts = UInt64Builder::with_capacity(states.len());
-    for (state, item) in states.as_binary::<i32>().iter().zip(items.as_string::<i32>()) {
-        let count = state.zip(item).map(|(state, item)| states::frequency(state, item));
-        counts.append_option(count.transpose().map_err(failed)?);
-    }
-    Ok(ColumnarValue::Array(Arc::new(counts.finish())))
 }

@@ -16,46 +16,13 @@ use breccia_shard::reduce::{ReduceError, Rows};
 use breccia_shard::schema_rules::{revision_in, schema_in};
 use breccia_shard::typed::RowCodec;
 use breccia_types::{Column, RequestError, Table, TableId};
-use datafusion::sql::sqlparser::dialect::GenericDialect;
-use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 pub(crate) use self::walk::{Walked, walk};
-use crate::relation::{KEY, Relation, Scan, Source, VALUE, VERSION};
-pub(crate) use breccia_lookup::{KeyAccess, KeyLimit, PrimaryKey};
+use crate::relation::{Scan, Source};
+pub(crate) use breccia_lookup::{KeyLimit, PrimaryKey};
 
 /// The schemas of the typed tables that a query can read.
 pub(crate) type Schemas = BTreeMap<TableId, Arc<Schema>>;
-
-/// The typed tables as one query sees them.
-#[derive(Debug)]
-pub(crate) struct TypedRelations {
-    schemas: Schemas,
-    /// The hidden columns that the query names. DataFusion cannot omit a column from `*` alone.
-    named: Vec<&'static str>,
-}
-
-impl TypedRelations {
-    pub(crate) fn new(schemas: Schemas, sql: &str) -> Self {
-        let mut named = Vec::new();
-        if !schemas.is_empty() {
-            let tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize().unwrap_or_default();
-            named.extend([KEY, VERSION, VALUE].into_iter().filter(|name| {
-                tokens.iter().any(
-                    |it| matches!(it, Token::Word(word) if word.value.eq_ignore_ascii_case(name)),
-                )
-            }));
-        }
-        Self { schemas, named }
-    }
-
-    /// Gives a relation the columns of its table's schema, if there is one.
-    pub(crate) fn apply(&self, relation: Relation) -> Relation {
-        match self.schemas.get(&relation.table.id) {
-            Some(schema) => relation.with_schema(schema, &self.named),
-            None => relation,
-        }
-    }
-}
 
 /// Returns the schemas that a node knows for these tables.
 pub(crate) fn schemas_of(node: &Node, tables: &[Arc<Table>]) -> Schemas {

@@ -7,8 +7,8 @@ use breccia_postgres_dialect::explain::{Executor, Node};
 use breccia_postgres_dialect::reading::Reader;
 use breccia_postgres_dialect::{Analyzed, local, translate};
 use breccia_postgres_values::{Error, Result, SqlState, Value, meter};
-use breccia_sql::Asked;
 use breccia_sql::postgres::{Event, Mode};
+use breccia_sql::{Asked, Report};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
 
@@ -79,7 +79,7 @@ impl Statements {
         let overlaid = request.transaction.map(|it| it.reader(&self.sql));
         let sql = overlaid.as_ref().unwrap_or(&self.sql);
         Ok(sql
-            .query_postgres(translation, Asked::default(), mode)
+            .query(translation, Asked::default(), mode, Report::default())
             .map_err(without_skipping)
             .boxed())
     }

@@ -1,4 +1,6 @@
-//! One execution of a write, which is planned again while the node's tables prove outdated.
+//! One execution of a statement. A write is planned again while the node's tables prove outdated.
+
+mod queries;
 
 use std::sync::Arc;
 
@@ -6,13 +8,14 @@ use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::statement::Command;
 use breccia_postgres_dialect::write::{self, Host, Outcome, Pending, REPLANS_MAX, Work, Written};
 use breccia_postgres_dialect::{Budget, Catalog, Scope, Statement};
-use breccia_postgres_values::{Context, Error, Result, SqlState, Type, Value};
+use breccia_postgres_values::{Context, Error, Result, SqlState, Type, Value, meter};
 use breccia_resources::memory::Account;
 use futures::future::{BoxFuture, TryFutureExt};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::queries::Started;
 use crate::backend::{Change, Database, WriteRequest};
 use crate::interrupts::canceling;
 use crate::limits::CANCEL_TIMEOUT;
@@ -20,7 +23,10 @@ use crate::prepared::{Namespace, Prepared, WritePlan, as_prepared, check_columns
 use crate::session::{SessionBudget, SessionView};
 use crate::workers::Workers;
 
-/// The state that a write needs. It is a copy, so a connection can watch its socket meanwhile.
+/// Light work that turns out to need more memory than this starts again on a worker.
+const LIGHT_MEMORY_BYTES_MAX: usize = 512 << 10;
+
+/// The state that a statement needs. It is a copy, so a connection can watch its socket meanwhile.
 pub(crate) struct Execution<'a> {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) context: Context,
@@ -178,6 +184,20 @@ impl Execution<'_> {
         }
     }
 
+    /// Runs synchronous work in the statement's scope: in place if it is light, or on a worker.
+    pub(crate) async fn in_scope<T: Send + 'static>(
+        &self,
+        is_light: bool,
+        work: impl Fn(&Scope<'_>, &dyn Budget) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let in_place =
+            || work(&self.scope(), &SessionBudget::new(&self.session, self.account.reservation()));
+        if is_light && let Ok(result) = meter::run(Box::new(grant_light), in_place) {
+            return result;
+        }
+        self.on_worker(work).await
+    }
+
     pub(crate) fn on_worker<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Scope<'_>, &dyn Budget) -> Result<T> + Send + 'static,
@@ -216,6 +236,14 @@ impl Host for Execution<'_> {
 
     fn notice(&self, notice: Error) {
         (self.notify)(notice);
+    }
+}
+
+fn grant_light(bytes: usize) -> Result<()> {
+    if bytes > LIGHT_MEMORY_BYTES_MAX {
+        Err(Error::internal("the work is not light"))
+    } else {
+        Ok(())
     }
 }
 

@@ -1,7 +1,7 @@
 //! The PostgreSQL protocol: connections, prepared statements, portals and settings.
 //!
 //! A [`Front`] serves byte streams, and reaches its node through a [`Backend`]. Statements are
-//! parsed and analyzed by `breccia-postgres-dialect`. [`Standalone`] runs the writes of other
+//! parsed and analyzed by `breccia-postgres-dialect`. [`Standalone`] runs the statements of other
 //! protocols in the same way.
 //!
 //! This crate is internal to Breccia. Its items can change in any release, unless a supported crate
@@ -41,4 +41,4 @@ pub use backend::{
 pub use cancel::CancelKey;
 pub use front::{Front, TOO_MANY_CONNECTIONS};
 pub use metrics::Metrics;
-pub use standalone::{Argument, Call, CallResult, Standalone};
+pub use standalone::{Argument, Call, CallResult, QueryCall, QueryResult, Standalone};

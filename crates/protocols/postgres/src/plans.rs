@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use breccia_postgres_dialect::syntax::Shape;
 use breccia_postgres_dialect::template::{Literals, Planned, Template};
-use breccia_postgres_dialect::{Budget, Catalog, Scope};
+use breccia_postgres_dialect::{Budget, Catalog, Scope, UNTYPED_LIST};
 use breccia_postgres_values::{Context, Result, Type};
 use breccia_resources::memory::{Account, MemoryPool};
 use quick_cache::Weighter;
@@ -102,7 +102,10 @@ impl Key {
         // No other catalog can get this address while a plan's `Namespace` refers to it.
         key.0.extend(Arc::as_ptr(catalog).addr().to_le_bytes());
         key.0.extend(declared.len().to_le_bytes());
-        key.0.extend(declared.iter().flat_map(|ty| ty.map_or(0, Type::oid).to_le_bytes()));
+        for ty in declared {
+            key.0.extend(ty.map_or(0, Type::oid).to_le_bytes());
+            key.0.push(u8::from(*ty == Some(UNTYPED_LIST)));
+        }
         key
     }
 

@@ -1,10 +1,12 @@
-//! Runs writes that arrive through another protocol, as if on a connection of their own.
+//! Runs statements that arrive through another protocol, as if on a connection of their own.
 
+mod query;
 mod steps;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use breccia_postgres_dialect::UNTYPED_LIST;
 use breccia_postgres_dialect::statement::Command;
 use breccia_postgres_dialect::tree::Output;
 use breccia_postgres_dialect::write::Isolation;
@@ -16,8 +18,9 @@ use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+pub use self::query::{QueryCall, QueryResult};
 use self::steps::{Bound, Plan};
-use crate::backend::Database;
+use crate::backend::{Database, QueryOptions};
 use crate::cancel::CancelKey;
 use crate::execution::{Completed, Execution, Running, after_commit, stop};
 use crate::limits::{
@@ -31,7 +34,7 @@ use crate::settings::Settings;
 use crate::startup::Client;
 use crate::workers::Workers;
 
-/// Runs writes with the default settings.
+/// Runs statements with the default settings.
 pub struct Standalone {
     workers: Workers,
     plans: Arc<PlanCache>,
@@ -56,9 +59,9 @@ pub struct Call {
 }
 
 /// The value of a parameter.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Argument {
-    /// The type, or `None` to infer it from the statement.
+    /// The type, or `None` to infer it from the statement. For a list, it is an array type.
     pub ty: Option<Type>,
     /// The text form, or `None` for null.
     pub text: Option<String>,
@@ -76,6 +79,12 @@ pub struct CallResult {
     pub columns: Vec<Output>,
     /// The returned rows, as JSON objects.
     pub rows: Vec<String>,
+}
+
+impl Argument {
+    fn declared(&self) -> Option<Type> {
+        self.ty.or(self.is_array.then_some(UNTYPED_LIST))
+    }
 }
 
 type Interruption = BoxFuture<'static, Error>;
@@ -100,22 +109,16 @@ impl Standalone {
                 notify,
             } = call;
             let cancel = CancellationToken::new();
-            let now = Timestamp::now();
-            let catalog = database.catalog(Default::default()).await?;
-            let mut execution = Execution {
-                catalog,
-                context: Context {
-                    transaction_time: now,
-                    statement_time: now,
-                    ..Context::default()
-                },
-                session: session(database, &account, is_non_atomic)?,
-                workers: &self.workers,
-                account,
-                is_buffered: false,
-                cancel: &cancel,
-                notify: &notify,
-            };
+            let options = QueryOptions::default();
+            let mut execution =
+                self.execution(database, account, options, &cancel, &notify).await?;
+            if is_non_atomic {
+                execution.session.settings.get_mut().set(
+                    "breccia.non_atomic",
+                    Some("on"),
+                    false,
+                )?;
+            }
             let plan = tokio::select! {
                 plan = Plan::new(&execution, &self.plans, text, arguments) => plan?,
                 cause = &mut interruption => return Err(cause),
@@ -133,6 +136,28 @@ impl Standalone {
             // A REST error has no notices, so the error itself says what remains.
             result
                 .map_err(|error| execution.database().roll_back().iter().fold(error, with_remains))
+        })
+    }
+
+    async fn execution<'a>(
+        &'a self,
+        database: Arc<dyn Database>,
+        account: Account,
+        options: QueryOptions,
+        cancel: &'a CancellationToken,
+        notify: &'a (dyn Fn(Error) + Sync),
+    ) -> Result<Execution<'a>> {
+        let now = Timestamp::now();
+        let catalog = database.catalog(options).await?;
+        Ok(Execution {
+            catalog,
+            context: Context { transaction_time: now, statement_time: now, ..Context::default() },
+            session: session(database, &account)?,
+            workers: &self.workers,
+            account,
+            is_buffered: false,
+            cancel,
+            notify,
         })
     }
 }
@@ -189,15 +214,8 @@ fn with_remains(error: Error, warning: &Error) -> Error {
     Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
 }
 
-fn session(
-    database: Arc<dyn Database>,
-    account: &Account,
-    is_non_atomic: bool,
-) -> Result<SessionView> {
-    let mut settings = Settings::new(database.user(), &[])?;
-    if is_non_atomic {
-        settings.set("breccia.non_atomic", Some("on"), false)?;
-    }
+fn session(database: Arc<dyn Database>, account: &Account) -> Result<SessionView> {
+    let settings = Settings::new(database.user(), &[])?;
     let pool_bytes = account.pool().usage().capacity_bytes;
     let client = Client {
         database,
@@ -226,12 +244,7 @@ async fn encode(
         tag = "EXPLAIN".to_owned();
         columns = vec![options.column()];
     }
-    let mut names = HashSet::new();
-    for (index, column) in columns.iter_mut().enumerate() {
-        while !names.insert(column.name.clone()) {
-            column.name = format!("{}_{}", column.name, index + 1);
-        }
-    }
+    distinguish_names(&mut columns);
     let memory = execution.account.reservation();
     memory.set(rows.iter().map(|row| row_bytes(row)).sum());
     let mut result = CallResult { tag, count, columns, rows: Vec::new() };
@@ -259,4 +272,43 @@ async fn encode(
         Ok(result)
     });
     encoding.await
+}
+
+/// Adds a number to each repeated name, because readers of JSON would keep only one such column.
+fn distinguish_names(columns: &mut [Output]) {
+    let given: HashSet<String> = columns.iter().map(|column| column.name.clone()).collect();
+    if given.len() == columns.len() {
+        return;
+    }
+    let mut counts = HashMap::new();
+    for column in columns {
+        let count: &mut usize = counts.entry(column.name.clone()).or_default();
+        *count += 1;
+        if *count > 1 {
+            let numbered = |count: usize| format!("{}_{count}", column.name);
+            while given.contains(&numbered(*count)) {
+                *count += 1;
+            }
+            column.name = numbered(*count);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_postgres_values::Modifier;
+
+    use super::*;
+
+    #[test]
+    fn columns_of_one_name_get_names_of_their_own() {
+        let mut columns = ["a", "a", "b", "a", "a_2"].map(|name| Output {
+            name: name.to_owned(),
+            ty: Type::INT8,
+            modifier: Modifier::NONE,
+            origin: None,
+        });
+        distinguish_names(&mut columns);
+        assert_eq!(columns.map(|column| column.name), ["a", "a_3", "b", "a_4", "a_2"]);
+    }
 }

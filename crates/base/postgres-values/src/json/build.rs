@@ -78,12 +78,17 @@ const NULL_KEY: &str = "an object key must not be null";
 
 fn scalar_text(value: &Value, ty: Type, context: &Context) -> Result<String> {
     let mut text = String::new();
-    match value {
-        Value::Bool(truth) => text = truth.to_string(),
-        _ if ty.is_datetime() => datetime::write_json(value, ty, context, &mut text)?,
-        _ => text::write(value, ty, context, &mut text)?,
-    }
+    write_unquoted(value, ty, context, &mut text)?;
     Ok(text)
+}
+
+/// Appends the text form of a value, but with JSON's spelling of booleans, dates and timestamps.
+pub fn write_unquoted(value: &Value, ty: Type, context: &Context, out: &mut String) -> Result<()> {
+    match value {
+        Value::Bool(truth) => append(out, if *truth { "true" } else { "false" }),
+        _ if ty.is_datetime() => datetime::write_json(value, ty, context, out),
+        _ => text::write(value, ty, context, out),
+    }
 }
 
 pub(super) fn write_string(text: &str, output: &mut String) -> Result<()> {

@@ -109,8 +109,6 @@ impl Rows {
             coverage: Value,
             bytes_gathered: u64,
             seconds: f64,
-            #[serde(skip_serializing_if = "<[_]>::is_empty")]
-            notes: &'d [String],
         }
         let column = |column: &QueryColumn| json!({ "name": column.name, "type": column.r#type });
         let missing = end.missing.iter();
@@ -130,7 +128,6 @@ impl Rows {
             }),
             bytes_gathered: end.bytes_gathered,
             seconds: took.as_secs_f64(),
-            notes: &end.notes,
         };
         Ok(serde_json::to_string(&document)?)
     }
@@ -159,7 +156,7 @@ fn shown(cell: &&RawValue) -> String {
     }
 }
 
-/// Prints the statistics of a query, and any skipped rows, notes or missing shards.
+/// Prints the statistics of a query, and any skipped rows or missing shards.
 fn tell(end: &QueryEnd, took: Duration) {
     let rows = if end.rows == 1 { "row" } else { "rows" };
     eprintln!(
@@ -171,9 +168,6 @@ fn tell(end: &QueryEnd, took: Duration) {
     );
     if end.skipped > 0 {
         eprintln!("skipped {} rows that do not fit their columns", HumanCount(end.skipped));
-    }
-    for note in &end.notes {
-        eprintln!("note: {note}");
     }
     for missing in &end.missing {
         eprintln!("partial result, without shard s{}: {}", missing.shard, missing.reason);

@@ -106,11 +106,16 @@ fn whole(typed: &str) -> Option<Line> {
 /// Whether an input to a shell that allows writes is a plain query.
 fn only_reads(statement: &str) -> bool {
     let first = statement.split_whitespace().next().unwrap_or_default();
-    ["describe", "select", "values"].iter().any(|word| first.eq_ignore_ascii_case(word))
+    ["select", "table", "values"].iter().any(|word| first.eq_ignore_ascii_case(word))
 }
 
 fn columns_of(table: &str) -> String {
-    format!("describe \"{}\"", table.trim_matches('"').replace('"', "\"\""))
+    let name = table.trim_matches('"').replace('"', "\"\"").replace('\'', "''");
+    format!(
+        "select attname as name, format_type(atttypid, atttypmod) as type, not attnotnull as \
+         nullable from pg_attribute where attrelid = '\"{name}\"'::regclass and attnum > 0 \
+         order by attnum"
+    )
 }
 
 fn history_file() -> Option<PathBuf> {
@@ -131,7 +136,7 @@ mod tests {
         assert!(matches!(whole("select\n1 ; "), Some(Line::Query(query)) if query == "select\n1 "));
         assert!(matches!(whole(r"\d"), Some(Line::Query(query)) if query == TABLES));
         let columns = whole(r#"\d "Its;"#);
-        assert!(matches!(columns, Some(Line::Query(query)) if query == r#"describe "Its""#));
+        assert!(matches!(columns, Some(Line::Query(query)) if query.contains(r#"'"Its"'"#)));
         assert!(matches!(whole(r"\q"), Some(Line::Quit)));
         assert!(matches!(whole(r"\x"), Some(Line::Help)));
         assert!(matches!(whole("  "), Some(Line::Nothing)));

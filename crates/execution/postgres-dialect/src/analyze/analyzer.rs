@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use breccia_postgres_values::{Modifier, Result, SqlState, Type, meter};
+use breccia_postgres_values::{Modifier, Result, SqlState, Type, Value, meter};
 
 use super::asof::Asof;
 use super::ctes::CteEntry;
@@ -36,6 +36,8 @@ pub(super) const NODE_STEPS: usize = 100;
 pub(crate) struct Analyzer<'a> {
     pub(super) scope: Scope<'a>,
     pub(super) parameters: Vec<Type>,
+    /// The values of the parameters that are read as literals, by their positions.
+    pub(super) literal_parameters: &'a [Option<Value>],
     pub(super) tables: Vec<Arc<UserTable>>,
     /// Indexed by `ColumnId`.
     pub(super) columns: Vec<ColumnFacts>,
@@ -164,6 +166,7 @@ impl<'a> Analyzer<'a> {
         Self {
             scope,
             parameters,
+            literal_parameters: &[],
             tables: Vec::new(),
             columns: Vec::new(),
             level: Level::default(),

@@ -6,7 +6,7 @@ use breccia_postgres_values::{
 };
 
 use super::analyzer::Analyzer;
-use super::fail;
+use super::{UNTYPED_LIST, fail};
 use crate::evaluate::Environment;
 use crate::syntax::ast::{Kind, Node, TypeName};
 use crate::syntax::syntax_error;
@@ -194,15 +194,16 @@ impl<'a> Analyzer<'a> {
         if index >= self.parameters.len() {
             self.parameters.resize(index + 1, Type::UNKNOWN);
         }
-        Expr::new(
-            ExprKind::Parameter(index),
-            self.parameters.get(index).copied().unwrap_or(Type::UNKNOWN),
-        )
+        if let Some(Some(value)) = self.literal_parameters.get(index) {
+            return Expr::constant(value.clone(), Type::UNKNOWN);
+        }
+        let known = self.parameters.get(index).filter(|ty| **ty != UNTYPED_LIST);
+        Expr::new(ExprKind::Parameter(index), known.copied().unwrap_or(Type::UNKNOWN))
     }
 
     fn infer(&mut self, index: usize, ty: Type) -> Result<Expr> {
         match self.parameters.get_mut(index) {
-            Some(known) if *known == Type::UNKNOWN || *known == ty => *known = ty,
+            Some(known) if [Type::UNKNOWN, UNTYPED_LIST, ty].contains(known) => *known = ty,
             _ => {
                 return fail(
                     SqlState::AMBIGUOUS_PARAMETER,

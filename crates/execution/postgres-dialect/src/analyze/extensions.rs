@@ -10,8 +10,8 @@ use breccia_postgres_values::{
 
 use super::analyzer::Analyzer;
 use super::containers::require_ordinary_bounds;
-use super::fail;
 use super::namespace::Named;
+use super::{UNTYPED_LIST, fail};
 use crate::syntax::ast::{Item, Name, Node, Position, StarChanges, TypeName};
 use crate::tree::{Expr, ExprKind, RoutineRef};
 
@@ -80,10 +80,12 @@ impl<'a> Analyzer<'a> {
         while let ExprKind::Cast(operand) = &core.kind {
             core = operand;
         }
-        item.ty.is_array
+        let ExprKind::Parameter(index) = core.kind else { return false };
+        let is_untyped_list =
+            item.ty == Type::UNKNOWN && self.parameters.get(index) == Some(&UNTYPED_LIST);
+        (item.ty.is_array || is_untyped_list)
             && left.ty != Type::UNKNOWN
             && left.ty.element().is_none()
-            && matches!(core.kind, ExprKind::Parameter(_))
             && !self.is_constant(core)
     }
 }

@@ -38,7 +38,14 @@ impl<'a> Analyzer<'a> {
                 return fail(SqlState::UNDEFINED_FUNCTION, message);
             }
         };
-        let Some(Kind::String(name)) = call.arguments.first().map(|node| &*node.kind) else {
+        let name = match call.arguments.first().map(|node| &*node.kind) {
+            Some(Kind::String(name)) => Some(name.as_str()),
+            Some(Kind::Parameter(index)) => {
+                self.literal_parameters.get(*index).and_then(|value| value.as_ref()?.text().ok())
+            }
+            _ => None,
+        };
+        let Some(name) = name else {
             return Err(Error::unsupported(format_args!(
                 "{function} without a table's name in single quotes"
             )));

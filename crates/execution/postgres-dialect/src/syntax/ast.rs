@@ -228,7 +228,8 @@ pub(crate) struct Query {
     pub limit: Option<Node>,
     pub with_ties: bool,
     pub locks: Vec<Lock>,
-    /// The number of parameters that a statement spells `?`, if this is its outermost query.
+    /// The number of a statement's parameters, if this is its outermost query. A write counts only
+    /// those that it spells `?`.
     pub placeholders: usize,
 }
 

@@ -182,6 +182,11 @@ impl Program {
         self.definition.form
     }
 
+    /// Whether the program is an aggregate whose result contains all its input.
+    pub fn collects(&self) -> bool {
+        matches!(&self.definition.operation, Operation::Aggregate(it) if it.routine.name.ends_with("_agg"))
+    }
+
     /// Whether calls with equal arguments may give different results.
     pub fn is_volatile(&self) -> bool {
         self.definition.is_volatile()

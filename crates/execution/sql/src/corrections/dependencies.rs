@@ -4,17 +4,12 @@
 //! then drops `DISTINCT`, and adds or drops group keys, in the operators above.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{FunctionalDependencies, Result};
-use datafusion::logical_expr::planner::{
-    PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning,
-};
 use datafusion::logical_expr::{Distinct, LogicalPlan, MaterializedCtePlan};
 use datafusion::optimizer::replace_distinct_aggregate::ReplaceDistinctWithAggregate;
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
-use datafusion::sql::sqlparser::ast::TableFactor;
 
 /// The optimizer rules that use dependencies. Any rewrite can derive them again, so
 /// [`DiscardInPlan`] must run directly before each of these.
@@ -63,27 +58,6 @@ impl OptimizerRule for ReplaceDistinct {
             }
             _ => Ok(Transformed::no(plan)),
         }
-    }
-}
-
-/// Discards the dependencies of each item of a `FROM` clause, before its `GROUP BY` is planned.
-#[derive(Debug, Default)]
-pub(crate) struct DiscardInFrom {
-    /// Whether the next item is the one that this planner has just passed back to DataFusion.
-    is_delegating: AtomicBool,
-}
-
-impl RelationPlanner for DiscardInFrom {
-    fn plan_relation(
-        &self,
-        table: TableFactor,
-        context: &mut dyn RelationPlannerContext,
-    ) -> Result<RelationPlanning> {
-        if self.is_delegating.fetch_not(Ordering::Relaxed) {
-            return Ok(RelationPlanning::Original(Box::new(table)));
-        }
-        let plan = discard(context.plan(table)?)?.data;
-        Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, None))))
     }
 }
 

@@ -53,9 +53,7 @@ fn narrowed(wide: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     match cast(wide, to) {
         Ok(sums) => Ok(sums),
         Err(_) => {
-            exec_err!(
-                "the sum overflows a 64-bit integer; cast the summed values to double or decimal"
-            )
+            exec_err!("the sum overflows a 64-bit integer; cast the summed values to numeric")
         }
     }
 }

@@ -4,8 +4,6 @@
 //! twice, and moves a condition without columns below joins and aggregations. It does none of this
 //! to the columns of a projection, so volatile values become such columns.
 
-pub(crate) mod samples;
-
 use std::sync::Arc;
 
 use datafusion::common::alias::AliasGenerator;

@@ -10,11 +10,10 @@ use datafusion::arrow::datatypes::Schema;
 use datafusion::common::format::DEFAULT_CAST_OPTIONS;
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::expressions::{
-    BinaryExpr, CaseExpr, CastExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, LambdaExpr,
-    LambdaVariable, LikeExpr, Literal, NegativeExpr, NotExpr, SqlSimilarToPattern, TryCastExpr,
-    lit,
+    BinaryExpr, CaseExpr, CastExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, LikeExpr,
+    Literal, NegativeExpr, NotExpr, TryCastExpr, lit,
 };
-use datafusion::physical_expr::{HigherOrderFunctionExpr, PhysicalExpr, ScalarFunctionExpr};
+use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 
 use super::values::{put_constant, put_field, take_constant, take_field};
 use super::{Decoder, Encoder, Result, inexpressible, invalid};
@@ -39,21 +38,14 @@ const CAST: u8 = 7;
 const TRY_CAST: u8 = 8;
 /// `negated | ignores case`
 const LIKE: u8 = 9;
-const SIMILAR_PATTERN: u8 = 10;
 /// `negated`
-const IN_LIST: u8 = 11;
+const IN_LIST: u8 = 10;
 /// `has a value to compare | has an else`
-const CASE: u8 = 12;
+const CASE: u8 = 11;
 /// `field of the result | function`
-const CALL: u8 = 13;
-/// `function`
-const HIGHER_ORDER_CALL: u8 = 14;
-/// `names of the parameters`
-const LAMBDA: u8 = 15;
-/// `position | field`
-const LAMBDA_VARIABLE: u8 = 16;
+const CALL: u8 = 12;
 
-const OPERATORS: [Operator; 29] = [
+const OPERATORS: [Operator; 15] = [
     Operator::Eq,
     Operator::NotEq,
     Operator::Lt,
@@ -69,20 +61,6 @@ const OPERATORS: [Operator; 29] = [
     Operator::Or,
     Operator::IsDistinctFrom,
     Operator::IsNotDistinctFrom,
-    Operator::RegexMatch,
-    Operator::RegexIMatch,
-    Operator::RegexNotMatch,
-    Operator::RegexNotIMatch,
-    Operator::LikeMatch,
-    Operator::ILikeMatch,
-    Operator::NotLikeMatch,
-    Operator::NotILikeMatch,
-    Operator::BitwiseAnd,
-    Operator::BitwiseOr,
-    Operator::BitwiseXor,
-    Operator::BitwiseShiftRight,
-    Operator::BitwiseShiftLeft,
-    Operator::StringConcat,
 ];
 
 impl Encoder {
@@ -141,17 +119,7 @@ impl Encoder {
             let result = expr.return_field(input)?;
             self.to().put_u8(CALL);
             put_field(&mut self.to(), &result)?;
-            self.put_scalar_function(call.fun(), (call.args().len(), result.data_type()))?;
-        } else if let Some(call) = expr.downcast_ref::<HigherOrderFunctionExpr>() {
-            self.to().put_u8(HIGHER_ORDER_CALL);
-            self.put_higher_order_function(call.fun())?;
-        } else if let Some(lambda) = expr.downcast_ref::<LambdaExpr>() {
-            self.to().put_u8(LAMBDA);
-            self.to().put_many(lambda.params(), |to, name| to.put_bytes(name.as_bytes()));
-        } else if let Some(variable) = expr.downcast_ref::<LambdaVariable>() {
-            self.to().put_u8(LAMBDA_VARIABLE);
-            self.to().put_count(variable.index());
-            put_field(&mut self.to(), variable.field())?;
+            self.put_scalar_function(call.fun())?;
         } else {
             return Err(inexpressible("an expression of this kind"));
         }
@@ -175,7 +143,6 @@ fn tag_and_flags(expr: &Expression) -> Option<(u8, Vec<bool>)> {
         (NEGATIVE, expr.is::<NegativeExpr>()),
         (IS_NULL, expr.is::<IsNullExpr>()),
         (IS_NOT_NULL, expr.is::<IsNotNullExpr>()),
-        (SIMILAR_PATTERN, expr.is::<SqlSimilarToPattern>()),
     ];
     plain.into_iter().find(|(_, applies)| *applies).map(|(tag, _)| (tag, Vec::new()))
 }
@@ -217,9 +184,6 @@ impl Decoder<'_> {
                 Arc::new(Column::new(field.name(), position))
             }
             (CONSTANT, []) => Arc::new(Literal::new(take_constant(from)?)),
-            (LAMBDA_VARIABLE, []) => {
-                Arc::new(LambdaVariable::new(from.take_number()?, take_field(from)?))
-            }
             (BINARY, [left, right]) => {
                 let operator = OPERATORS.get(from.take_number::<usize>()?);
                 let operator = *operator.ok_or(invalid("binary operator"))?;
@@ -239,16 +203,10 @@ impl Decoder<'_> {
             (CASE, _) => Arc::new(take_case(from, operands)?),
             (CALL, _) => {
                 let result = take_field(from)?;
-                let function = self.take_scalar_function((operands.len(), result.data_type()))?;
+                let function = self.take_scalar_function()?;
                 let name = function.name().to_owned();
                 Arc::new(ScalarFunctionExpr::new(&name, function, operands, result, call_options()))
             }
-            (HIGHER_ORDER_CALL, _) => Arc::new(HigherOrderFunctionExpr::try_new_with_schema(
-                self.take_higher_order_function()?,
-                operands,
-                input,
-                call_options(),
-            )?),
             (_, [operand]) => take_unary(from, tag, Arc::clone(operand))?,
             _ => return Err(from.unknown("expression", tag).into()),
         })
@@ -261,7 +219,6 @@ fn take_unary(from: &mut Reader, tag: u8, operand: Expression) -> Result<Express
         NEGATIVE => Arc::new(NegativeExpr::new(operand)),
         IS_NULL => Arc::new(IsNullExpr::new(operand)),
         IS_NOT_NULL => Arc::new(IsNotNullExpr::new(operand)),
-        SIMILAR_PATTERN => Arc::new(SqlSimilarToPattern::new(operand)),
         CAST | TRY_CAST => {
             let field = take_field(from)?;
             let to = field.data_type().clone();
@@ -272,7 +229,6 @@ fn take_unary(from: &mut Reader, tag: u8, operand: Expression) -> Result<Express
                 (_, true) => Arc::new(TryCastExpr::new_with_target_field(operand, field)),
             }
         }
-        LAMBDA => Arc::new(LambdaExpr::try_new(from.take_many(1, Reader::take_text)?, operand)?),
         _ => return Err(from.unknown("expression", tag).into()),
     })
 }

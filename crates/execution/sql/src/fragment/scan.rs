@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use breccia_lookup::StateColumn;
 use breccia_types::redis::Database;
 use breccia_types::reduce::KeyRange;
 use breccia_types::wire::{Reader, Writer};
@@ -18,7 +19,6 @@ use super::{Result, invalid};
 use crate::cut::StagePlan;
 use crate::leaf::Leaf;
 use crate::limits::FRAGMENT_BYTES_MAX;
-use crate::monoids::StateColumn;
 use crate::ranges::{KeySet, hull};
 use crate::relation::{Scan, Source};
 use crate::session::PARTITIONS;

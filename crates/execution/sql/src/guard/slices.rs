@@ -9,7 +9,6 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::DataFusionError;
 use datafusion::physical_expr::PhysicalExpr;
-use datafusion::physical_expr::ScalarFunctionExpr;
 use datafusion::physical_expr::utils::collect_columns;
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::expressions::{BinaryExpr, Column, InListExpr, Literal};
@@ -35,16 +34,9 @@ pub(super) enum Cost {
 /// that reserve their own memory.
 pub(super) struct Expressions {
     /// For each input column, how many expressions use it.
-    uses: Vec<Uses>,
+    uses: Vec<usize>,
     /// Bytes for each row: computed numbers, and constants that are repeated.
     row_bytes: usize,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Uses {
-    all: usize,
-    /// Those that do not reserve their own memory.
-    unreserved: usize,
 }
 
 impl Cost {
@@ -55,7 +47,7 @@ impl Cost {
             return Ok(Some(Arc::new(Self::Unnest(unnest.list_column_indices().to_vec()))));
         }
         let schema = input.schema();
-        let uses = vec![Uses::default(); schema.fields().len()];
+        let uses = vec![0; schema.fields().len()];
         let mut cost = Expressions { uses, row_bytes: 0 };
         plan.apply_expressions(&mut |root| {
             cost.row_bytes += if root.is::<Column>() { 0 } else { VALUE_BYTES };
@@ -65,7 +57,7 @@ impl Cost {
         if let Some(sets @ 2..) = sets {
             // Every row joins one group of each grouping set.
             cost.row_bytes += sets * VALUE_BYTES;
-            cost.uses.iter_mut().for_each(|uses| uses.add(sets, false));
+            cost.uses.iter_mut().for_each(|uses| *uses += sets);
         }
         Ok((cost.row_bytes > 0).then(|| Arc::new(Self::Expressions(cost))))
     }
@@ -90,19 +82,17 @@ impl Cost {
     /// The slices of a batch, each with the bytes to reserve for it.
     fn slices(&self, batch: &RecordBatch) -> Vec<(RecordBatch, usize)> {
         let rulers: Vec<_> = batch.columns().iter().map(|it| widths::ruler(it)).collect();
-        let cost = |rows: Range<usize>, count: fn(&Uses) -> usize| match self {
+        let cost = |rows: Range<usize>| match self {
             Self::Expressions(Expressions { uses, row_bytes }) => {
-                let used = rulers.iter().zip(uses).filter(|(_, uses)| uses.all > 0);
-                let copies: usize = used.map(|(it, uses)| it(rows.clone()) * count(uses)).sum();
+                let used = rulers.iter().zip(uses).filter(|(_, uses)| **uses > 0);
+                let copies: usize = used.map(|(it, uses)| it(rows.clone()) * uses).sum();
                 // The plan itself is charged for one copy of its constants.
                 copies + rows.len().saturating_sub(1) * row_bytes
             }
             Self::Unnest(lists) => rows.map(|row| unnested(batch, &rulers, lists, row)).sum(),
         };
-        let parts = widths::divide(batch.num_rows(), SLICE_BYTES, &|it| cost(it, |uses| uses.all));
-        let slice = |rows: Range<usize>| {
-            (batch.slice(rows.start, rows.len()), cost(rows, |uses| uses.unreserved))
-        };
+        let parts = widths::divide(batch.num_rows(), SLICE_BYTES, &cost);
+        let slice = |rows: Range<usize>| (batch.slice(rows.start, rows.len()), cost(rows));
         parts.into_iter().map(slice).collect()
     }
 }
@@ -119,20 +109,11 @@ impl Expressions {
             && !expr.is::<BinaryExpr>()
             && expr.data_type(schema).is_ok_and(|of| !widths::is_fixed(&of))
         {
-            let call = expr.downcast_ref::<ScalarFunctionExpr>();
-            let reserves = call.is_some_and(|call| sizes::is_bounded(call.fun()));
             for column in collect_columns(expr) {
-                self.uses.get_mut(column.index()).into_iter().for_each(|it| it.add(1, reserves));
+                self.uses.get_mut(column.index()).into_iter().for_each(|it| *it += 1);
             }
         }
         TreeNodeRecursion::Continue
-    }
-}
-
-impl Uses {
-    const fn add(&mut self, count: usize, reserves: bool) {
-        self.all += count;
-        self.unreserved += if reserves { 0 } else { count };
     }
 }
 

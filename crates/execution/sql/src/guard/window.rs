@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 
 use crate::limits::SLICE_BYTES;
 use crate::memory::{Account, Charge};
-use crate::sizes::functions::COLLECTING;
+use crate::postgres::ProgramFunction;
 use crate::widths;
 
 /// Bytes of a numeric result.
@@ -198,7 +198,9 @@ fn collects(function: &Arc<dyn WindowExpr>) -> bool {
     let any = function.as_any();
     let plain = any.downcast_ref().map(PlainAggregateWindowExpr::get_aggregate_expr);
     let sliding = any.downcast_ref().map(SlidingAggregateWindowExpr::get_aggregate_expr);
-    plain.or(sliding).is_some_and(|aggregate| COLLECTING.contains(&aggregate.fun().name()))
+    let called =
+        plain.or(sliding).and_then(|it| it.fun().inner().downcast_ref::<ProgramFunction>());
+    called.is_some_and(|function| function.program.collects())
 }
 
 /// The most rows that a frame has, if its definition says so.

@@ -30,12 +30,12 @@ fn restored(reason: &str) -> Option<Error> {
 #[must_use]
 pub fn error_of(error: SqlError) -> Error {
     let state = match &error {
-        SqlError::Invalid { reason, .. } if reason.contains(TOO_COMPLEX) => {
+        SqlError::Invalid { reason } if reason.contains(TOO_COMPLEX) => {
             let message = reason.trim_start_matches("Error during planning: ");
             return Error::new(SqlState::STATEMENT_TOO_COMPLEX, message);
         }
         // The analyzer has accepted the query, so only the engine lacks something.
-        SqlError::Invalid { reason, .. } => {
+        SqlError::Invalid { reason } => {
             let unsupported = || {
                 let message = format!("this query is not supported on tables: {reason}");
                 Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
@@ -45,12 +45,11 @@ pub fn error_of(error: SqlError) -> Error {
         SqlError::Failed { reason } | SqlError::Request(RequestError::InvalidQuery { reason }) => {
             return restored(reason).unwrap_or_else(|| failure(reason));
         }
-        SqlError::TooLong { .. } => SqlState::PROGRAM_LIMIT_EXCEEDED,
         SqlError::OverLimit { .. } | SqlError::Cancelled => SqlState::OUT_OF_MEMORY,
         SqlError::Busy => SqlState::INSUFFICIENT_RESOURCES,
         SqlError::Request(error) => return breccia_reader::error_of(error),
     };
-    Error::new(state, error.to_string())
+    Error::new(state, error.to_string()).with_cause(error)
 }
 
 /// Adds a hint to the error for a document that a table can store, but `jsonb` cannot hold.

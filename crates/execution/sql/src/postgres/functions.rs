@@ -1,7 +1,7 @@
 //! The programs of a query as functions of its session.
 
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use breccia_postgres_dialect::translate::{Form, Program, ProgramKind, WIDEN};
 use breccia_postgres_values::{Error, SqlState, meter};
@@ -19,7 +19,6 @@ use datafusion::logical_expr::{
 
 use super::errors::raised;
 use super::{arrays, documents};
-use crate::corrections::exact;
 use crate::limits::FUNCTION_BYTES_MAX;
 use crate::memory::scratch::{self, check_cancelled};
 
@@ -31,7 +30,6 @@ const WIDE_INTEGER: DataType = DataType::Decimal128(19, 0);
 
 /// Prepares a session for a translated query with these programs.
 pub(crate) fn register(state: &mut SessionState, programs: &[Arc<Program>]) -> Result<()> {
-    register_built_in(state)?;
     for program in programs {
         let function = Function::new(Arc::clone(program));
         if function.program.kind() == ProgramKind::Aggregate {
@@ -43,19 +41,11 @@ pub(crate) fn register(state: &mut SessionState, programs: &[Arc<Program>]) -> R
     Ok(())
 }
 
-/// Registers the functions that every translated query has.
-pub(crate) fn register_built_in(state: &mut SessionState) -> Result<()> {
-    // Two functions are equal only if they share the implementation.
-    static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 2]> = LazyLock::new(|| {
-        let takes = vec![DataType::Int64];
-        let widening =
-            create_udf(WIDEN, takes, WIDE_INTEGER, Volatility::Immutable, Arc::new(widen));
-        [widening, documents::function()].map(Arc::new)
-    });
-    for function in &*FUNCTIONS {
-        state.register_udf(Arc::clone(function))?;
-    }
-    exact::reject_overflow(state)
+/// Returns the functions that every translation may call.
+pub(crate) fn built_in_functions() -> [Arc<ScalarUDF>; 2] {
+    let takes = vec![DataType::Int64];
+    let widening = create_udf(WIDEN, takes, WIDE_INTEGER, Volatility::Immutable, Arc::new(widen));
+    [widening, documents::function()].map(Arc::new)
 }
 
 fn widen(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {

@@ -18,8 +18,8 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::scalar_subquery::ScalarSubqueryExec;
 use futures::stream::{self, StreamExt};
 
+use super::Mode;
 use crate::error::SqlError;
-use crate::explain::Explain;
 use crate::gather::Gather;
 use crate::leaf::Leaf;
 use crate::query::{Answer, Planned};
@@ -32,7 +32,7 @@ type Operator = Arc<dyn ExecutionPlan>;
 
 /// The state of one description.
 struct Describer<'a> {
-    how: Explain,
+    mode: Mode,
     tables: &'a [Arc<UserTable>],
     programs: HashMap<&'a str, &'a Program>,
     /// Whether the names of columns need those of their tables.
@@ -52,25 +52,25 @@ struct Step {
     labels: Vec<String>,
 }
 
-/// Returns an answer without rows, whose report has the plan.
+/// Returns an answer without rows, but with the plan.
 pub(crate) async fn answer(
     planned: Planned,
-    how: Explain,
+    mode: Mode,
     Translation { tables, programs, .. }: &Translation,
     workers: &Workers,
 ) -> Result<Answer, SqlError> {
     let failed = |error| SqlError::failed(&error);
     let root = Arc::clone(&planned.job.plan);
-    let mut report = planned.report();
     let is_qualified = planned.stages.len() > 1;
     let mut estimates = BTreeMap::new();
-    match how {
-        Explain::Plan => estimates = scans::estimates(&planned).await?,
-        Explain::Analyze => planned.discard_rows(workers).await?,
+    if mode == Mode::ExplainAnalyze {
+        planned.discard_rows(workers).await?;
+    } else {
+        estimates = scans::estimates(&planned).await?;
     }
     let programs = programs.iter().map(|it| (it.name(), it.as_ref())).collect();
     let mut describer = Describer {
-        how,
+        mode,
         tables,
         programs,
         is_qualified,
@@ -79,8 +79,8 @@ pub(crate) async fn answer(
         subplans: 0,
         subplans_before: 0,
     };
-    report.plan = Some(Box::new(describer.step(&root).map_err(failed)?.node));
-    Ok(Answer { schema: root.schema(), batches: stream::empty().boxed(), report })
+    let plan = Some(Box::new(describer.step(&root).map_err(failed)?.node));
+    Ok(Answer { schema: root.schema(), batches: stream::empty().boxed(), plan })
 }
 
 impl Describer<'_> {
@@ -116,7 +116,7 @@ impl Describer<'_> {
 
     /// Creates the step for an operator, with the rows that it has returned if it counts them.
     fn node(&self, kind: &'static str, operator: &Operator, children: Vec<Node>) -> Node {
-        let metrics = operator.metrics().filter(|_| self.how == Explain::Analyze);
+        let metrics = operator.metrics().filter(|_| self.mode == Mode::ExplainAnalyze);
         let rows = metrics.as_ref().and_then(|metrics| metrics.output_rows());
         let actual = rows.map(|rows| Actual { rows: rows as u64, loops: 1, rows_read: None });
         let mut node = Node { actual, ..Node::new(kind, children) };

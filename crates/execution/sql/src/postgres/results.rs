@@ -13,7 +13,7 @@ use futures::TryStreamExt;
 use super::{Event, arrays, error_of};
 use crate::limits::RESULT_BATCH_BYTES;
 use crate::overlay::Overlay;
-use crate::query::Answer;
+use crate::query::{Answer, Report};
 
 /// The output of a query that has not been delivered yet.
 pub(crate) struct Results {
@@ -24,6 +24,7 @@ pub(crate) struct Results {
     batch: Option<RecordBatch>,
     /// The source of further batches.
     answer: Option<Answer>,
+    report: Report,
     warnings: VecDeque<Error>,
     /// The omissions for which there have been warnings.
     reported: Coverage,
@@ -32,12 +33,18 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    pub(crate) fn new(translation: &Translation, answer: Answer, locker: Option<Overlay>) -> Self {
+    pub(crate) fn new(
+        translation: &Translation,
+        answer: Answer,
+        report: Report,
+        locker: Option<Overlay>,
+    ) -> Self {
         Self {
             types: Arc::clone(&translation.types),
             locked_tables: translation.locked_tables.clone(),
             batch: None,
             answer: Some(answer),
+            report,
             warnings: VecDeque::new(),
             reported: Coverage::default(),
             locker,
@@ -53,11 +60,11 @@ impl Results {
                 return Ok(Some(Event::Rows(self.rows(&batch)?)));
             }
             let Some(answer) = &mut self.answer else { return Ok(None) };
-            if let Some(plan) = answer.report.plan.take() {
+            if let Some(plan) = answer.plan.take() {
                 return Ok(Some(Event::Plan(plan)));
             }
             let batch = answer.batches.try_next().await.map_err(error_of)?;
-            let coverage = answer.report.coverage();
+            let coverage = self.report.coverage();
             match batch {
                 Some(batch) => self.batch = Some(batch),
                 None => self.answer = None,

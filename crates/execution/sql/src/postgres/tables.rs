@@ -1,20 +1,19 @@
 //! Describes Breccia's tables in PostgreSQL's types, and detects outdated descriptions.
 
-use std::collections::HashSet;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use breccia_lookup::{modifier_of, type_of};
+use breccia_lookup::{NUMBER, StateColumn, modifier_of, type_of};
 use breccia_node::Node;
 use breccia_postgres_dialect::catalog::TableIndex;
 use breccia_postgres_dialect::{TableColumn, Unlisted, UserTable};
 use breccia_postgres_values::{Error, SqlState, Type};
 use breccia_schema::{Key, Schema};
-use breccia_types::{ColumnType, FunctionKind, Table, TableKind, Timestamp};
+use breccia_types::{ColumnType, FunctionKind, Table, TableKind};
 use datafusion::common::Result;
+use datafusion::execution::SessionState;
 use datafusion::logical_expr::registry::FunctionRegistry;
 
 use super::errors::raised;
-use crate::monoids::{NUMBER, StateColumn};
 use crate::relation::{KEY, Relation, Source, VALUE, VERSION, declared_columns};
 use crate::session;
 use crate::typed::Schemas;
@@ -54,12 +53,8 @@ pub fn unlisted(node: &Node) -> Unlisted {
 
 /// Whether the engine would call one of its own functions by this name.
 fn is_engine_function(name: &str) -> bool {
-    static NAMES: LazyLock<HashSet<String>> = LazyLock::new(|| {
-        let state = session::open([], Default::default(), Timestamp::from_micros(0));
-        let names = state.iter().flat_map(|it| [it.udfs(), it.udafs(), it.udwfs()]);
-        names.flatten().collect()
-    });
-    name.starts_with("pg_") || NAMES.contains(name)
+    let is_known = |state: &SessionState| state.udaf(name).is_ok() || state.udwf(name).is_ok();
+    name.starts_with("pg_") || session::shared().is_ok_and(is_known)
 }
 
 /// Fails unless the tables still have the columns for which a query was translated. They can change

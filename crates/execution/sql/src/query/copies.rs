@@ -1,11 +1,9 @@
-//! Lets a query read the previous copies of tables, and explains why a copy is missing.
+//! Lets a query read the previous copies of tables.
 
 use std::sync::Arc;
 
 use breccia_node::Node;
-use breccia_types::table::{PREVIOUS_SUFFIX, live_name};
 use breccia_types::{RequestError, Table};
-use datafusion::common::{Result, TableReference, plan_err};
 
 /// Adds the previous copies that a query may name to its tables.
 pub(super) fn with_previous(
@@ -35,24 +33,6 @@ pub(super) fn check_live(
         if node.catalog().settled_table(&table.name).is_some_and(|live| live.id != table.id) {
             return Err(RequestError::TableDropped { id: table.id });
         }
-    }
-    Ok(())
-}
-
-/// Rejects a query that names a staged or previous copy that is not among its tables.
-pub(super) fn check_named(named: &[TableReference], tables: &[Arc<Table>]) -> Result<()> {
-    for name in named.iter().map(TableReference::table) {
-        let Some(live) = live_name(name) else { continue };
-        if tables.iter().any(|table| table.name == name) {
-            continue;
-        }
-        if !name.ends_with(PREVIOUS_SUFFIX) {
-            return plan_err!("{}", RequestError::UnknownTable { name: name.to_owned() });
-        }
-        return plan_err!(
-            "table {live:?} has no previous copy: it was never replaced, is rolled back already, \
-             or the copy has expired"
-        );
     }
     Ok(())
 }

@@ -1,22 +1,20 @@
-//! The statistics and notes that accompany the result of a query.
+//! The statistics that accompany the result of a query.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_postgres_dialect::explain::Node;
-use breccia_types::reduce::Coverage;
+use breccia_types::reduce::{Coverage, Meter, Progress};
+use parking_lot::Mutex;
 
 use crate::gather::StageReports;
 
-/// Statistics on the data that the stages of a query have read and returned so far, and the notes
-/// about the query.
-#[derive(Clone)]
+/// Statistics on the data that the stages of a query have read and returned so far. Clones share
+/// them.
+#[derive(Clone, Default)]
 pub struct Report {
-    pub(super) stages: Arc<parking_lot::Mutex<Arc<StageReports>>>,
-    pub(super) notes: Vec<String>,
-    pub(super) is_short: bool,
-    /// The plan of a translated query that is explained.
-    pub(crate) plan: Option<Box<Node>>,
+    /// Those of the latest attempt.
+    stages: Arc<Mutex<Arc<StageReports>>>,
+    pub(super) meter: Arc<Meter>,
 }
 
 /// Statistics on the data that one stage has read and returned.
@@ -37,11 +35,14 @@ pub struct StageReport {
 }
 
 impl Report {
-    /// Advice about parts of the query that are valid but often mistaken. Each note is one line
-    /// for people to read. The notes are complete before the first row.
+    pub(super) fn follow(&self, stages: &Arc<StageReports>) {
+        *self.stages.lock() = Arc::clone(stages);
+    }
+
+    /// The work of all attempts, including that of stages which have not returned any data yet.
     #[must_use]
-    pub fn notes(&self) -> &[String] {
-        &self.notes
+    pub fn progress(&self) -> Progress {
+        self.meter.progress()
     }
 
     /// The stages that have returned data, in order.

@@ -27,14 +27,15 @@ impl Sql {
     pub(super) async fn start_restartable(self, request: Request) -> Result<Answer, SqlError> {
         let (context, began) = (RequestContext::current(), Instant::now());
         let mut answer = self.start_on_live_tables(request.clone()).await?;
-        let (schema, report) = (Arc::clone(&answer.schema), answer.report.clone());
+        let schema = Arc::clone(&answer.schema);
+        let plan = answer.plan.take();
         let query = Restartable { sql: self, request, context, began };
         let batches = stream::once(async move {
             let first = query.first_rows(&mut answer).await?;
             let rest = first.map(|first| stream::iter([Ok(first)]).chain(answer.batches));
             Ok::<_, SqlError>(stream::iter(rest).flatten())
         });
-        Ok(Answer { schema, batches: batches.try_flatten().boxed(), report })
+        Ok(Answer { schema, batches: batches.try_flatten().boxed(), plan })
     }
 
     /// Starts a query, and plans it again if one of its tables is replaced meanwhile.
@@ -77,7 +78,6 @@ impl Restartable {
                 }
                 _ => return Err(lost.into()),
             };
-            *answer.report.stages.lock() = Arc::clone(&again.report.stages.lock());
             answer.batches = again.batches;
         }
         answer.batches.try_next().await

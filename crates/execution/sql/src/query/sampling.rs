@@ -22,10 +22,10 @@ impl Sql {
         Cache::of(self.functions.modules()).forget(tables);
     }
 
-    pub(super) fn sampler(&self, Request { asked, meter, account, .. }: &Request) -> Sampler {
+    pub(super) fn sampler(&self, Request { asked, report, account, .. }: &Request) -> Sampler {
         let asked = Asked { within: asked.within / SAMPLE_TIME_DIVISOR, ..asked.clone() };
         Sampler {
-            gatherer: self.gatherer(&asked, meter),
+            gatherer: self.gatherer(&asked, &report.meter),
             account: Arc::clone(account),
             modules: Arc::clone(self.functions.modules()),
         }

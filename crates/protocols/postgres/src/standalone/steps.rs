@@ -55,10 +55,9 @@ impl Plan {
         arguments: Vec<Argument>,
     ) -> Result<Self> {
         let account = execution.account.clone();
-        let memory = account.reservation();
-        memory.set(2 * text.len());
-        let script = Arc::new(Script::new(text, memory));
-        if let Some(first) = Bound::shared(execution, plans, &script, &arguments).await? {
+        let script = script(execution, text);
+        let shape = Shape::scan(&script.text).filter(|shape| shape.starts_as_write);
+        if let Some(first) = Bound::shared(execution, plans, &script, shape, &arguments).await? {
             return Ok(Self { first, rest: Vec::new() });
         }
         let names = execution.names();
@@ -79,20 +78,27 @@ impl Plan {
     }
 }
 
+pub(super) fn script(execution: &Execution<'_>, text: String) -> Arc<Script> {
+    let memory = execution.account.reservation();
+    memory.set(2 * text.len());
+    Arc::new(Script::new(text, memory))
+}
+
 impl Bound {
-    /// Binds a single write with a cached plan, if that is light work once the plan exists.
-    async fn shared(
+    /// Binds a single statement with a cached plan, if that is light work once the plan exists.
+    pub(super) async fn shared(
         execution: &Execution<'_>,
         plans: &Arc<PlanCache>,
         script: &Arc<Script>,
+        shape: Option<Shape<'_>>,
         arguments: &[Argument],
     ) -> Result<Option<Self>> {
         let bytes: usize =
             arguments.iter().filter_map(|it| it.text.as_ref()).map(String::len).sum();
-        let shape = Shape::scan(&script.text)
-            .filter(|it| it.starts_as_write && bytes <= LIGHT_VALUES_BYTES_MAX);
-        let Some(mut shape) = shape else { return Ok(None) };
-        let declared: Vec<_> = arguments.iter().map(|argument| argument.ty).collect();
+        let Some(mut shape) = shape.filter(|_| bytes <= LIGHT_VALUES_BYTES_MAX) else {
+            return Ok(None);
+        };
+        let declared: Vec<_> = arguments.iter().map(Argument::declared).collect();
         let session = &execution.session;
         let key = Key::new(
             &mut shape,
@@ -106,10 +112,17 @@ impl Bound {
             let cache = Arc::clone(plans);
             let miss =
                 Miss { cache, key, script: Arc::clone(script), declared, names: execution.names() };
-            plan = execution.on_worker(move |scope, budget| miss.analyze(scope, budget)).await?;
+            let analyzing = execution
+                .in_scope(script.is_light(), move |scope, budget| miss.analyze(scope, budget));
+            plan = analyzing.await?;
         }
         let prepared = plan.and_then(|plan| plan.prepare(script, &shape, &execution.context));
-        let prepared = prepared.filter(|it| !it.parameter_types.iter().copied().any(can_expand));
+        let is_heavy = |(argument, ty): (&Argument, &Type)| {
+            let has_exponent = argument.text.as_ref().is_some_and(|it| it.contains(['e', 'E']));
+            can_expand(*ty) && (has_exponent || *ty != Type::NUMERIC)
+        };
+        let prepared =
+            prepared.filter(|it| !arguments.iter().zip(&it.parameter_types).any(is_heavy));
         let Some(prepared) = prepared else { return Ok(None) };
         let bound =
             decode(&Vec::from_iter(arguments), &prepared.parameter_types, &execution.scope())?;
@@ -162,7 +175,7 @@ impl Step {
                 .map(|(number, argument)| if used.contains(&number) { argument } else { &UNUSED })
                 .collect(),
         };
-        let declared: Vec<_> = arguments.iter().map(|argument| argument.ty).collect();
+        let declared: Vec<_> = arguments.iter().map(|argument| argument.declared()).collect();
         let mut prepared = Prepared::empty(&input.script, index);
         match statement {
             Statement::Write { command, syntax } => {
@@ -191,7 +204,7 @@ fn not_a_write() -> Error {
     )
 }
 
-fn check_count(parameters: usize, arguments: usize) -> Result<()> {
+pub(super) fn check_count(parameters: usize, arguments: usize) -> Result<()> {
     if parameters == arguments {
         return Ok(());
     }
@@ -199,7 +212,11 @@ fn check_count(parameters: usize, arguments: usize) -> Result<()> {
     Err(Error::new(SqlState::UNDEFINED_PARAMETER, message))
 }
 
-fn decode(arguments: &[&Argument], types: &[Type], scope: &Scope<'_>) -> Result<Arc<[Value]>> {
+pub(super) fn decode(
+    arguments: &[&Argument],
+    types: &[Type],
+    scope: &Scope<'_>,
+) -> Result<Arc<[Value]>> {
     check_count(types.len(), arguments.len())?;
     let values = arguments.iter().zip(types).enumerate().map(|(index, (argument, &ty))| {
         let value = match &argument.text {
@@ -207,7 +224,7 @@ fn decode(arguments: &[&Argument], types: &[Type], scope: &Scope<'_>) -> Result<
             Some(_) if argument.is_array && !ty.is_array => {
                 let message = format!("a list is not a value of type {ty}");
                 Err(Error::new(SqlState::DATATYPE_MISMATCH, message)
-                    .with_hint("Write = any($1) instead of in ($1), and pass JSON as text."))
+                    .with_hint("Use a list with in ($1) or as an array, and pass JSON as text."))
             }
             Some(text) => parameters::decode(text.as_bytes(), ty, false, scope),
         };

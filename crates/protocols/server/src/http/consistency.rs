@@ -23,15 +23,11 @@ impl App {
         Ok(self.at(self.node.reading(parse(asked)?)))
     }
 
-    /// Like [`App::reading`], for an SQL query, which also supports `snapshot`.
+    /// Like [`App::reading`], for an SQL query. Also returns whether it asks for `snapshot`.
     #[cfg(feature = "sql")]
-    pub(crate) fn querying(&self, asked: Option<&[u8]>) -> Result<Self, RequestError> {
-        if asked.map(<[u8]>::trim_ascii) != Some(SNAPSHOT.as_bytes()) {
-            return self.reading(asked);
-        }
-        let mut state = super::app::AppState::clone(self);
-        state.sql = state.sql.consistent();
-        Ok(Self::new(state))
+    pub(crate) fn querying(&self, asked: Option<&[u8]>) -> Result<(Self, bool), RequestError> {
+        let is_consistent = asked.map(<[u8]>::trim_ascii) == Some(SNAPSHOT.as_bytes());
+        Ok((self.reading(asked.filter(|_| !is_consistent))?, is_consistent))
     }
 }
 

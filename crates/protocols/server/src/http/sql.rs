@@ -1,49 +1,48 @@
 //! Runs the SQL queries of gRPC and REST, and streams their results as events.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use breccia_node::Node;
+use breccia_node::RequestContext;
+use breccia_postgres::{Argument, QueryCall, QueryOptions, QueryResult};
+use breccia_postgres_dialect::tree::Output;
+use breccia_postgres_values::{Result, SqlState, Value};
+use breccia_resources::memory::Account;
+use breccia_sql::Report;
 use breccia_sql::format::{Encoder, Format};
-use breccia_sql::{Answer, Asked, Parameter, Report, ShortAnswer, Sql, SqlError};
+use breccia_sql::postgres::error_of;
 use breccia_types::RequestError;
-use breccia_types::limits::REDUCE_PROGRESS_INTERVAL;
-use breccia_types::reduce::{Coverage, Meter, Progress};
+use breccia_types::limits::{REDUCE_PROGRESS_INTERVAL, SWITCHES_MAX};
+use breccia_types::reduce::{Coverage, Progress, Read};
 use bytes::Bytes;
-use futures::future::{BoxFuture, FutureExt};
-use futures::stream::{Stream, StreamExt, iter, unfold};
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use tokio::time::{Instant, timeout};
 
+use super::app::App;
 use super::deadline::Deadline;
+use super::{reduction, statements};
 
 /// A client's query.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(crate) struct Query {
     pub(crate) sql: String,
-    pub(crate) parameters: Vec<Parameter>,
+    pub(crate) arguments: Vec<Argument>,
     pub(crate) format: Format,
-    pub(crate) asked: Asked,
+    pub(crate) options: QueryOptions,
     /// The deadline for the complete result.
     pub(crate) deadline: Deadline,
 }
 
 /// The events of a query, in the order in which they occur. `Progress` can occur at any time.
 pub(crate) enum Event {
-    /// The notes are repeated at the end.
-    Columns {
-        columns: Vec<Column>,
-        notes: Vec<String>,
-    },
+    Columns(Vec<Output>),
     Rows(Bytes),
     Progress(Progress),
     End(End),
 }
 
-/// A column of a result.
-pub(crate) struct Column {
-    pub(crate) name: String,
-    /// The name of the column's Arrow type.
-    pub(crate) data_type: String,
-}
+/// The events of a query, which end with [`Event::End`] or with an error.
+pub(crate) type Events = BoxStream<'static, Result<Event>>;
 
 /// The statistics of a completed query.
 pub(crate) struct End {
@@ -51,166 +50,113 @@ pub(crate) struct End {
     pub(crate) rows: u64,
     pub(crate) coverage: Coverage,
     pub(crate) bytes_gathered: usize,
-    pub(crate) notes: Vec<String>,
 }
 
-/// The complete, encoded result of a query that has taken the short path.
-pub(crate) struct ShortResult {
-    pub(crate) columns: Vec<Column>,
-    pub(crate) rows: Vec<u8>,
-    pub(crate) end: End,
-}
-
-impl ShortResult {
-    /// Runs a query on the short path, or returns `None` if it must be passed to [`run`]. Handlers
-    /// call this before they respond, because a body is polled at the pace of the client.
-    pub(crate) async fn of(sql: &Sql, node: Node, query: &mut Query) -> Option<Self> {
-        let sql = sql.at(node);
-        let ShortAnswer { batch, coverage, bytes_gathered, .. } =
-            sql.query_short(&query.sql, &query.parameters, &mut query.asked).await?;
-        let schema = batch.schema_ref();
-        let mut encoder = Encoder::new(query.format, schema).ok()?;
-        let count = u64::try_from(batch.num_rows()).ok()?;
-        let mut rows = if count == 0 { Vec::new() } else { encoder.encode(&batch).ok()? };
-        rows.extend(encoder.finish(schema).ok()?);
-        let columns = schema.fields().iter().map(|it| Column::new(it.name(), it.data_type()));
-        let end = End { rows: count, coverage, bytes_gathered, notes: Vec::new() };
-        Some(Self { columns: columns.collect(), rows, end })
-    }
-
-    pub(crate) fn into_events(self) -> impl Stream<Item = Result<Event, SqlError>> + Send {
-        let columns = Event::Columns { columns: self.columns, notes: Vec::new() };
-        let rows = Event::Rows(self.rows.into_boxed_slice().into());
-        iter([Ok(columns), Ok(rows), Ok(Event::End(self.end))])
-    }
-}
-
-/// Runs a query on the full path. Dropping the stream cancels the query on all nodes.
-pub(crate) fn run(
-    sql: &Sql,
-    node: Node,
-    query: Query,
-) -> impl Stream<Item = Result<Event, SqlError>> + Send + use<> {
-    let sql = sql.at(node).without_short_path();
-    let sql = if query.deadline.time_left().is_none() { sql.without_deadline() } else { sql };
-    let meter = Arc::new(Meter::default());
-    let told = Arc::clone(&meter);
-    let Query { sql: text, parameters, format, asked, deadline } = query;
-    let planning = async move { sql.query_with(&text, parameters, &asked, &meter).await };
-    let mut ticks = interval(REDUCE_PROGRESS_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let state = QueryState::Planning(planning.boxed());
-    let running = RunningQuery { state, format, ticks, meter: told };
-    unfold(running, move |mut running| async move {
-        let event = match deadline.limit(running.next()).await {
-            Ok(event) => event?,
-            Err(error) => {
-                // Dropping the previous state cancels the query on all nodes.
-                running.state = QueryState::Over;
-                Err(error.into())
-            }
-        };
-        Some((event, running))
-    })
-}
-
-struct RunningQuery {
-    state: QueryState,
-    format: Format,
-    ticks: Interval,
-    meter: Arc<Meter>,
-}
-
-enum QueryState {
-    Planning(BoxFuture<'static, Result<Answer, SqlError>>),
-    Reading(Box<Reading>),
-    Ending(End),
-    Over,
-}
-
+/// A query that has produced its first rows, or has ended without any.
 struct Reading {
-    answer: Answer,
+    result: QueryResult,
+    /// The rows that have been read but not encoded.
+    first: Option<Vec<Vec<Value>>>,
     encoder: Encoder,
     rows: u64,
+    report: Report,
 }
 
-impl RunningQuery {
-    async fn next(&mut self) -> Option<Result<Event, SqlError>> {
-        let event = match &mut self.state {
-            QueryState::Over => return None,
-            QueryState::Planning(planning) => tokio::select! {
-                answer = planning => answer.and_then(|answer| self.begin(answer)),
-                _ = self.ticks.tick() => Ok(Event::Progress(self.meter.progress())),
-            },
-            QueryState::Reading(reading) => tokio::select! {
-                batch = reading.answer.batches.next() => match batch {
-                    Some(batch) => batch.and_then(|batch| {
-                        reading.rows += u64::try_from(batch.num_rows()).unwrap_or_default();
-                        let rows = reading.encoder.encode(&batch).map_err(unwritable)?;
-                        // Drop spare capacity, so that the length equals the memory used.
-                        Ok(Event::Rows(rows.into_boxed_slice().into()))
-                    }),
-                    None => self.end(),
-                },
-                _ = self.ticks.tick() => Ok(Event::Progress(self.meter.progress())),
-            },
-            QueryState::Ending(_) => match std::mem::replace(&mut self.state, QueryState::Over) {
-                QueryState::Ending(end) => Ok(Event::End(end)),
-                _ => return None,
-            },
+impl Query {
+    /// How long a step of the query may take, so that it can still say why it has failed.
+    pub(crate) fn within(&self) -> Duration {
+        reduction::within(self.deadline.of_step())
+    }
+}
+
+/// Runs a query. Dropping the stream cancels the query on all nodes.
+pub(crate) fn run(app: App, query: Query) -> Events {
+    let deadline = query.deadline;
+    let report = Report::default();
+    let events = stream::once(start(app, query, report.clone())).try_flatten().boxed();
+    let paced = stream::unfold(Some((events, report)), move |state| async move {
+        let (mut events, report) = state?;
+        let event = match deadline.limit(timeout(REDUCE_PROGRESS_INTERVAL, events.next())).await {
+            Ok(Ok(event)) => event?,
+            Ok(Err(_)) => Ok(Event::Progress(report.progress())),
+            Err(error) => Err(error_of(error.into())),
         };
-        if event.is_err() {
-            self.state = QueryState::Over;
+        let rest = event.is_ok().then_some((events, report));
+        Some((event, rest))
+    });
+    paced.boxed()
+}
+
+/// Waits for the first rows, and starts again if a table's columns change before then.
+async fn start(app: App, query: Query, report: Report) -> Result<Events> {
+    let mut retries = 0..SWITCHES_MAX;
+    let reading = loop {
+        match Reading::start(&app, &query, &report).await {
+            Err(error)
+                if error.state() == SqlState::SERIALIZATION_FAILURE
+                    && error.converted_from::<RequestError>().is_none()
+                    && retries.next().is_some() => {}
+            started => break started?,
         }
-        Some(event)
-    }
+    };
+    let columns = Event::Columns(reading.result.columns.clone());
+    let rest = stream::try_unfold(Some(reading), |reading| async move {
+        let Some(reading) = reading else { return Ok(None) };
+        reading.next().await.map(Some)
+    });
+    let rest = rest.map_ok(|events| stream::iter(events).map(Ok)).try_flatten();
+    Ok(stream::iter([Ok(columns)]).chain(rest).boxed())
+}
 
-    fn begin(&mut self, answer: Answer) -> Result<Event, SqlError> {
-        let encoder = Encoder::new(self.format, &answer.schema).map_err(unwritable)?;
-        let fields = answer.schema.fields().iter();
-        let columns = fields.map(|field| Column::new(field.name(), field.data_type())).collect();
-        let notes = answer.report.notes().to_vec();
-        self.state = QueryState::Reading(Box::new(Reading { answer, encoder, rows: 0 }));
-        Ok(Event::Columns { columns, notes })
-    }
-
-    /// Finishes the encoding, and returns its last bytes.
-    fn end(&mut self) -> Result<Event, SqlError> {
-        let QueryState::Reading(reading) = std::mem::replace(&mut self.state, QueryState::Over)
-        else {
-            return Err(unwritable("the result has already ended"));
+impl Reading {
+    async fn start(app: &App, query: &Query, report: &Report) -> Result<Self> {
+        let within = query.within();
+        let mut sql = app.sql.at(app.node.clone());
+        if query.deadline.time_left().is_none() {
+            sql = sql.without_deadline();
+        }
+        let context = RequestContext::current();
+        let context =
+            Instant::now().checked_add(within).map_or(context, |at| context.with_deadline(at));
+        context.scope(sql.check_available()).await?;
+        let mut database = statements::database(app);
+        database.observe(sql, within, report.clone());
+        let call = QueryCall {
+            database: Arc::new(database),
+            account: Account::new(app.node.request_memory(), 0),
+            text: query.sql.clone(),
+            arguments: query.arguments.clone(),
+            options: query.options,
+            fixes_scales: query.format == Format::Arrow,
         };
-        let Reading { answer: Answer { schema, report, .. }, encoder, rows } = *reading;
-        let last = encoder.finish(&schema).map_err(unwritable)?;
-        self.state = QueryState::Ending(End::new(rows, &report));
-        Ok(Event::Rows(last.into()))
-    }
-}
-
-impl Column {
-    fn new(name: &str, data_type: &impl ToString) -> Self {
-        Self { name: name.to_owned(), data_type: data_type.to_string() }
-    }
-}
-
-impl End {
-    fn new(rows: u64, report: &Report) -> Self {
-        Self {
-            rows,
-            coverage: report.coverage(),
-            bytes_gathered: report.bytes_gathered(),
-            notes: report.notes().to_vec(),
+        let mut result = context.scope(app.statements.standalone.query(call)).await?;
+        let encoder = Encoder::new(query.format, &result.columns)?;
+        let first = result.rows.try_next().await?;
+        if first.is_none() {
+            result.rows = stream::empty().boxed();
         }
+        Ok(Self { result, first, encoder, rows: 0, report: report.clone() })
     }
-}
 
-/// The message of an error that is reported as `busy`. The message of [`RequestError::Busy`] cannot
-/// be used, because it names a shard.
-pub(crate) fn busy_message(error: &SqlError) -> Option<String> {
-    matches!(error, SqlError::Busy | SqlError::Cancelled).then(|| error.to_string())
-}
-
-fn unwritable(error: impl ToString) -> SqlError {
-    let reason = format!("cannot encode the result in this format: {}", error.to_string());
-    RequestError::InvalidQuery { reason }.into()
+    /// Returns the next events, and the query again unless it has ended.
+    async fn next(mut self) -> Result<(Vec<Event>, Option<Self>)> {
+        let batch = match self.first.take() {
+            Some(first) => Some(first),
+            None => self.result.rows.try_next().await?,
+        };
+        if let Some(batch) = batch {
+            self.rows += batch.len() as u64;
+            // Drop spare capacity, so that the length equals the memory used.
+            let rows = self.encoder.encode(&batch)?.into_boxed_slice();
+            return Ok((vec![Event::Rows(rows.into())], Some(self)));
+        }
+        let QueryResult { rows_read, shards_asked, bytes_read, .. } = self.result;
+        let mut coverage = self.report.coverage();
+        let read = Read { rows: rows_read as u64, bytes: bytes_read as u64, skipped: 0 };
+        coverage.read = coverage.read.and(read);
+        coverage.shards_asked += shards_asked;
+        let bytes_gathered = self.report.bytes_gathered() + bytes_read;
+        let end = End { rows: self.rows, coverage, bytes_gathered };
+        Ok((vec![Event::Rows(self.encoder.finish()?.into()), Event::End(end)], None))
+    }
 }

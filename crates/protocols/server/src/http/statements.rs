@@ -1,6 +1,5 @@
 //! Runs the SQL writes of gRPC and REST.
 
-mod arguments;
 mod failure;
 
 use std::future::pending;
@@ -23,6 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 pub(crate) use self::failure::StatementFailure;
 use super::app::App;
 use super::deadline::Deadline;
+use super::parameters;
 use crate::postgres::{Catalogs, NodeDatabase};
 
 /// Further notices are discarded while a client has not read this many.
@@ -30,9 +30,9 @@ pub(super) const NOTICES_MAX: usize = 64;
 /// A statement is canceled after this share of its time, so that its client learns the outcome.
 const RUNNING_SHARE: f64 = 0.9;
 
-/// The state that the statements of a server share.
+/// The state that the queries and writes of a server share.
 pub(crate) struct StatementRunner {
-    standalone: Standalone,
+    pub(super) standalone: Standalone,
     catalogs: Arc<Catalogs>,
 }
 
@@ -43,6 +43,13 @@ impl StatementRunner {
     pub(super) fn new(node: &Node) -> Self {
         Self { standalone: Standalone::default(), catalogs: Arc::new(Catalogs::new(node.clone())) }
     }
+}
+
+/// Returns the node as the caller's statements see it.
+pub(super) fn database(app: &App) -> NodeDatabase {
+    let user = app.node.identity().user().unwrap_or("anonymous");
+    let login = Login { user, password: None, peer: (Ipv4Addr::UNSPECIFIED, 0).into() };
+    NodeDatabase::new(app.node.clone(), login, &app.sql, Arc::clone(&app.statements.catalogs))
 }
 
 /// Rejects a caller who can change no table. The node checks the statement's tables later.
@@ -61,10 +68,7 @@ pub(super) fn start(
     canceled: BoxFuture<'static, ()>,
 ) -> Result<Events, RequestError> {
     let runner = Arc::clone(&app.statements);
-    let user = app.node.identity().user().unwrap_or("anonymous");
-    let login = Login { user, password: None, peer: (Ipv4Addr::UNSPECIFIED, 0).into() };
-    let mut database =
-        NodeDatabase::new(app.node.clone(), login, &app.sql, Arc::clone(&runner.catalogs));
+    let mut database = database(app);
     if let Some(request_id) = request_id {
         database.identify(request_id, &statement.encode_to_vec());
     }
@@ -85,7 +89,7 @@ pub(super) fn start(
         // The request's own account counts as stalled while it waits for a cancellation.
         account: Account::new(app.node.request_memory(), 0),
         text: statement.sql,
-        arguments: arguments::convert(statement.parameters)?,
+        arguments: parameters::of_write(statement.parameters)?,
         is_non_atomic,
         interruption: interruption.boxed(),
         notify: Box::new(move |notice| {

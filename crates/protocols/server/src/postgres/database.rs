@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use breccia_activity::{Source, Subject, trace};
 use breccia_node::passes::PassRequest;
@@ -18,7 +18,7 @@ use breccia_postgres_dialect::{Catalog, Translation, UserTable};
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 use breccia_resources::memory::Account;
 use breccia_sql::postgres::{Event, Mode, error_of};
-use breccia_sql::{Asked, Sql};
+use breccia_sql::{Asked, Report, Sql};
 use breccia_statements::{Request, Statements, Transaction, open_reader};
 use breccia_types::reduce::{Gaps, Misfits};
 use breccia_types::{RequestError, RequestId, Right, User};
@@ -33,6 +33,10 @@ pub(crate) struct NodeDatabase {
     /// A handle that checks the user's current permissions at every read.
     node: Node,
     sql: Sql,
+    /// How long the analytical engine may take to read a table, or each part of it.
+    within: Duration,
+    /// The report of an API call's only query.
+    report: Option<Report>,
     statements: Statements,
     transaction: Mutex<Option<Arc<Transaction>>>,
     id: Option<StatementId>,
@@ -54,6 +58,8 @@ impl NodeDatabase {
         Self {
             // The connection enforces `statement_timeout` by dropping the query.
             sql: sql.at(node.clone()).without_deadline(),
+            within: Asked::default().within,
+            report: None,
             statements: Statements::new(node.clone(), sql),
             transaction: Mutex::default(),
             id: None,
@@ -70,6 +76,13 @@ impl NodeDatabase {
     pub(crate) fn identify(&mut self, request_id: RequestId, statement: &[u8]) {
         self.id = Some(StatementId::new(request_id, statement));
         self.pass = Some(PassRequest::new(request_id, statement));
+    }
+
+    /// Runs the only query of an API call in this engine, and keeps its statistics in `report`.
+    pub(crate) fn observe(&mut self, sql: Sql, within: Duration, report: Report) {
+        self.sql = sql;
+        self.within = within;
+        self.report = Some(report);
     }
 
     fn transaction(&self) -> Option<Arc<Transaction>> {
@@ -186,7 +199,7 @@ impl Database for NodeDatabase {
         let asked = Asked {
             misfits: Misfits::skipped_if(options.skips_unfit_rows),
             gaps: gaps(options),
-            ..Asked::default()
+            within: self.within,
         };
         let mode = match options.mode {
             QueryMode::Rows => Mode::Rows,
@@ -200,7 +213,8 @@ impl Database for NodeDatabase {
         let overlaid = self.transaction().map(|it| it.reader(sql));
         let sql = overlaid.as_ref().unwrap_or(sql);
         let consistent = options.is_consistent.then(|| sql.clone().consistent());
-        let events = consistent.as_ref().unwrap_or(sql).query_postgres(translation, asked, mode);
+        let report = self.report.clone().unwrap_or_default();
+        let events = consistent.as_ref().unwrap_or(sql).query(translation, asked, mode, report);
         Box::pin(events.map(move |event: Result<Event>| -> Result<QueryEvent> {
             let event = event?;
             if let Some(check) = &revocation_check {
@@ -315,4 +329,5 @@ fn tables_unavailable(error: RequestError) -> Error {
     }
     Error::new(SqlState::SERIALIZATION_FAILURE, format!("cannot read the current tables: {error}"))
         .with_hint("Use another node, or set breccia.max_staleness to read without a majority.")
+        .with_cause(error)
 }

@@ -1,4 +1,4 @@
-//! Exact statistics of distinct values.
+//! Exact sums of distinct values.
 
 use std::collections::HashMap;
 

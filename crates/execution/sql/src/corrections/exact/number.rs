@@ -6,9 +6,6 @@
 
 use num_bigint::{BigInt, Sign};
 
-/// The number of bits in the significand of a float.
-const SIGNIFICAND_BITS: i32 = 53;
-
 /// The number `digits * 2^exponent + rest`.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Number {
@@ -26,7 +23,7 @@ struct Rest {
 
 /// The number `digits * 2^exponent`.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Big {
+struct Big {
     digits: BigInt,
     exponent: i32,
 }
@@ -66,18 +63,6 @@ impl Number {
             f64::NEG_INFINITY => *negative += sign,
             _ => *nans += sign,
         }
-    }
-
-    /// Adds the product of two floats, unless one of them is not finite. The product has twice as
-    /// many digits as a float, so its halves go to separate sums.
-    #[inline]
-    pub(super) fn add_product([high, low]: &mut [Self; 2], x: f64, y: f64, sign: i64) {
-        let Some(((x, x_exponent), (y, y_exponent))) = decompose(x).zip(decompose(y)) else {
-            return;
-        };
-        let (product, exponent) = (i128::from(x * sign) * i128::from(y), x_exponent + y_exponent);
-        high.add(product >> SIGNIFICAND_BITS, exponent + SIGNIFICAND_BITS);
-        low.add(product & ((1 << SIGNIFICAND_BITS) - 1), exponent);
     }
 
     #[inline]
@@ -157,7 +142,7 @@ impl Number {
     }
 
     /// Returns the sum of the infinities and NaNs that were added, if there are any.
-    pub(super) fn not_finite(&self) -> Option<f64> {
+    fn not_finite(&self) -> Option<f64> {
         match self.rest.as_ref()?.others {
             [0, 0, 0] => None,
             [_, 0, 0] => Some(f64::INFINITY),
@@ -172,7 +157,7 @@ impl Number {
     }
 
     /// Returns the sum of the finite numbers that were added.
-    pub(super) fn big(&self) -> Big {
+    fn big(&self) -> Big {
         let mut sum = Big { digits: self.digits.into(), exponent: self.exponent };
         self.rest.iter().for_each(|rest| sum.add(rest.finite.clone()));
         sum
@@ -186,27 +171,6 @@ impl Number {
         }
     }
 
-    /// Returns the float nearest to the mean of `count` decimals whose units have this sum.
-    pub(super) fn mean(&self, count: i64, scale: i8) -> f64 {
-        /// Enough to leave more bits than a float has after a division by 2^63 * 10^38.
-        const EXTRA_BITS: i32 = 256;
-        let (above, below) = (scale.min(0).unsigned_abs(), scale.max(0).unsigned_abs());
-        let is_exact = |number: &i128| number.unsigned_abs() < 1 << f64::MANTISSA_DIGITS;
-        let divisor = 10_i128.checked_pow(below.into()).and_then(|it| it.checked_mul(count.into()));
-        if let (Some(sum), Some(divisor), 0) =
-            (self.integer().filter(is_exact), divisor.filter(is_exact), above)
-        {
-            return sum as f64 / divisor as f64;
-        }
-        let power = |exponent: u8| BigInt::from(10).pow(exponent.into());
-        let dividend = (self.big().digits * power(above)) << EXTRA_BITS;
-        let divisor = power(below) * count;
-        // One more bit stands for the remainder, and decides what would be a tie.
-        let remainder = (&dividend % &divisor).clamp(BigInt::from(-1), BigInt::from(1));
-        let digits = dividend / divisor * 2 + remainder;
-        Big { digits, exponent: -EXTRA_BITS - 1 }.divided_by(1.0)
-    }
-
     /// Returns a sum of integers, unless it overflows.
     pub(super) fn integer(&self) -> Option<i128> {
         match &self.rest {
@@ -217,23 +181,15 @@ impl Number {
 }
 
 impl Big {
-    pub(super) fn add(&mut self, other: Self) {
+    fn add(&mut self, other: Self) {
         let lower = self.exponent.min(other.exponent);
         self.digits <<= self.exponent - lower;
         self.digits += other.digits << (other.exponent - lower);
         self.exponent = lower;
     }
 
-    pub(super) fn times(&self, factor: i64) -> Self {
-        Self { digits: &self.digits * factor, exponent: self.exponent }
-    }
-
-    pub(super) fn product(&self, other: &Self) -> Self {
-        Self { digits: &self.digits * &other.digits, exponent: self.exponent + other.exponent }
-    }
-
     /// Rounds the number to the precision of a float, and divides that.
-    pub(super) fn divided_by(&self, divisor: f64) -> f64 {
+    fn divided_by(&self, divisor: f64) -> f64 {
         let dropped = self.digits.bits().saturating_sub(100);
         let head = u128::try_from(self.digits.magnitude() >> dropped).unwrap_or_default();
         // The lowest bit stands for all that were dropped, and decides what would be a tie.

@@ -13,35 +13,34 @@ use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 
 use super::FLOAT_OVERFLOW;
 use super::number::Number;
-use super::statistic::{Group, Pair, Statistic};
 
-/// The sums of each group. The vectors that the statistic does not need stay empty.
+/// The result that an aggregate derives from a sum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Statistic {
+    Sum,
+    Mean,
+}
+
+/// The count and the sum of each group, which are also its state.
 #[derive(Debug, Clone)]
 pub(super) struct Sums {
     statistic: Statistic,
     pub(super) input: DataType,
     output: DataType,
-    pub(super) rejects_overflow: bool,
     counts: Vec<i64>,
     sums: Vec<Number>,
-    squares: Vec<[Number; 2]>,
-    pairs: Vec<Pair>,
     heap_bytes: usize,
     updates: usize,
 }
 
 impl Sums {
-    pub(super) fn new(statistic: Statistic, input: DataType, output: DataType) -> Self {
-        let (counts, sums, squares, pairs) = Default::default();
+    pub(super) const fn new(statistic: Statistic, input: DataType, output: DataType) -> Self {
         Self {
             statistic,
             input,
             output,
-            rejects_overflow: false,
-            counts,
-            sums,
-            squares,
-            pairs,
+            counts: Vec::new(),
+            sums: Vec::new(),
             heap_bytes: 0,
             updates: 0,
         }
@@ -52,28 +51,9 @@ impl Sums {
         self
     }
 
-    /// A state consists of the count, and of each number in the order of [`Sums::numbers`].
-    pub(super) fn state_types(statistic: Statistic) -> Vec<DataType> {
-        let mut one = Self::new(statistic, DataType::Null, DataType::Null).with_one_group();
-        [DataType::Int64].into_iter().chain(one.numbers(0).map(|_| DataType::Binary)).collect()
-    }
-
-    fn numbers(&mut self, group: usize) -> impl Iterator<Item = &mut Number> {
-        let squares = self.squares.get_mut(group).into_iter().flatten();
-        let pair = self.pairs.get_mut(group).into_iter();
-        let pair = pair.flat_map(|Pair { x, xx, xy }| [x].into_iter().chain(xx).chain(xy));
-        self.sums.get_mut(group).into_iter().chain(squares).chain(pair)
-    }
-
     fn resize(&mut self, groups: usize) {
         self.counts.resize(groups, 0);
         self.sums.resize_with(groups, Default::default);
-        if self.statistic.needs_squares() {
-            self.squares.resize_with(groups, Default::default);
-        }
-        if self.statistic.needs_pairs() {
-            self.pairs.resize_with(groups, Default::default);
-        }
     }
 
     /// Adds the rows that pass the filter and have no null if `sign` is 1, or takes them back if it
@@ -90,7 +70,7 @@ impl Sums {
         let valid = masks.fold(passing, |valid, mask| NullBuffer::union(valid.as_ref(), mask));
         let (valid, unexpected) = (valid.as_ref(), || internal_datafusion_err!("not a number"));
         let first = values.first().ok_or_else(unexpected)?;
-        let Self { counts, sums, squares, pairs, .. } = self;
+        let Self { counts, sums, .. } = self;
         let totals = (counts.as_mut_slice(), sums.as_mut_slice());
         if let Some(decimals) = first.as_primitive_opt::<Decimal128Type>() {
             let signed = |digits: i128| if sign < 0 { digits.saturating_neg() } else { digits };
@@ -104,23 +84,6 @@ impl Sums {
                 *count += sign;
                 sum.add_float(y, sign);
             });
-            if !squares.is_empty() {
-                each(ys, valid, |row, y| {
-                    let sums = squares.get_mut(group_of(row));
-                    sums.into_iter().for_each(|sums| Number::add_product(sums, y, y, sign));
-                });
-            }
-            if let Some(xs) = values.get(1) {
-                let xs = xs.as_primitive_opt::<Float64Type>().ok_or_else(unexpected)?;
-                each(xs.values(), valid, |row, x| {
-                    let Some((pair, y)) = pairs.get_mut(group_of(row)).zip(ys.get(row)) else {
-                        return;
-                    };
-                    pair.x.add_float(x, sign);
-                    Number::add_product(&mut pair.xx, x, x, sign);
-                    Number::add_product(&mut pair.xy, x, *y, sign);
-                });
-            }
         }
         self.measure_after(first.len());
         Ok(())
@@ -128,16 +91,14 @@ impl Sums {
 
     fn merge(&mut self, states: &[ArrayRef], group_of: impl Fn(usize) -> usize) -> Result<()> {
         let invalid = || internal_datafusion_err!("the state of an exact sum is invalid");
-        let (counts, encoded) = states.split_first().ok_or_else(invalid)?;
+        let [counts, encoded] = states else { return Err(invalid()) };
         let counts = counts.as_primitive_opt::<Int64Type>().ok_or_else(invalid)?;
-        let encoded = encoded.iter().map(|it| it.as_binary_opt::<i32>().ok_or_else(invalid));
-        let encoded = encoded.collect::<Result<Vec<_>>>()?;
+        let encoded = encoded.as_binary_opt::<i32>().ok_or_else(invalid)?;
         for (row, count) in counts.iter().enumerate() {
             let (group, Some(count)) = (group_of(row), count) else { continue };
             *self.counts.get_mut(group).ok_or_else(invalid)? += count;
-            for (number, encoded) in self.numbers(group).zip(&encoded) {
-                number.add_encoded(encoded.value(row)).ok_or_else(invalid)?;
-            }
+            let sum = self.sums.get_mut(group).ok_or_else(invalid)?;
+            sum.add_encoded(encoded.value(row)).ok_or_else(invalid)?;
         }
         self.measure_after(counts.len());
         Ok(())
@@ -149,45 +110,33 @@ impl Sums {
         self.updates += updates;
         let groups = self.counts.len();
         if self.updates >= groups {
-            let of_group = |group| self.numbers(group).map(|it| it.heap_bytes()).sum::<usize>();
-            self.heap_bytes = (0..groups).map(of_group).sum();
+            self.heap_bytes = self.sums.iter().map(Number::heap_bytes).sum();
             self.updates = 0;
         }
     }
 
     /// Removes the groups that are to be emitted, and returns them.
     fn take(&mut self, emit_to: EmitTo) -> Self {
-        fn take<T>(all: &mut Vec<T>, emit_to: EmitTo) -> Vec<T> {
-            if all.is_empty() { Vec::new() } else { emit_to.take_needed(all) }
-        }
         if matches!(emit_to, EmitTo::All) {
             self.heap_bytes = 0;
         }
         Self {
-            counts: take(&mut self.counts, emit_to),
-            sums: take(&mut self.sums, emit_to),
-            squares: take(&mut self.squares, emit_to),
-            pairs: take(&mut self.pairs, emit_to),
-            rejects_overflow: self.rejects_overflow,
+            counts: emit_to.take_needed(&mut self.counts),
+            sums: emit_to.take_needed(&mut self.sums),
             ..Self::new(self.statistic, self.input.clone(), self.output.clone())
         }
     }
 
-    fn states(&mut self) -> Vec<ArrayRef> {
-        let numbers = Self::state_types(self.statistic).len() - 1;
+    fn states(&self) -> Vec<ArrayRef> {
         let groups = self.counts.len();
-        let builder = |_| BinaryBuilder::with_capacity(groups, groups * 20);
-        let (mut builders, mut encoded) = ((0..numbers).map(builder).collect::<Vec<_>>(), vec![]);
-        for group in 0..groups {
-            for (number, builder) in self.numbers(group).zip(&mut builders) {
-                encoded.clear();
-                number.encode(&mut encoded);
-                builder.append_value(&encoded);
-            }
+        let mut sums = BinaryBuilder::with_capacity(groups, groups * 20);
+        let mut encoded = Vec::new();
+        for sum in &self.sums {
+            encoded.clear();
+            sum.encode(&mut encoded);
+            sums.append_value(&encoded);
         }
-        let counts: ArrayRef = Arc::new(Int64Array::from(self.counts.clone()));
-        let numbers = builders.iter_mut().map(|builder| Arc::new(builder.finish()) as ArrayRef);
-        [counts].into_iter().chain(numbers).collect()
+        vec![Arc::new(Int64Array::from(self.counts.clone())), Arc::new(sums.finish())]
     }
 
     fn results(&self) -> Result<ArrayRef> {
@@ -206,26 +155,20 @@ impl Sums {
             let sums: Decimal128Array = sums.collect::<Result<_>>()?;
             return Ok(Arc::new(sums.with_data_type(self.output.clone())));
         }
-        if let DataType::Decimal128(_, scale) = self.input {
-            let means = groups.map(|(count, sum)| (*count > 0).then(|| sum.mean(*count, scale)));
-            return Ok(Arc::new(means.collect::<Float64Array>()));
-        }
-        if self.rejects_overflow && self.sums.iter().any(Number::overflows) {
+        if self.sums.iter().any(Number::overflows) {
             return Err(exec_datafusion_err!("{FLOAT_OVERFLOW}"));
         }
-        let results = groups.enumerate().map(|(at, (count, y))| {
-            let yy = self.squares.get(at).map_or(&[][..], |halves| halves);
-            self.statistic.of(Group { count: *count, y, yy, pair: self.pairs.get(at) })
+        let results = groups.map(|(count, sum)| {
+            let divisor = if self.statistic == Statistic::Mean { *count as f64 } else { 1.0 };
+            (*count > 0).then(|| sum.divided_by(divisor))
         });
         Ok(Arc::new(results.collect::<Float64Array>()))
     }
 
-    fn bytes(&self) -> usize {
-        let numbers = self.sums.capacity() + 2 * self.squares.capacity();
+    const fn bytes(&self) -> usize {
         size_of::<Self>()
             + self.counts.capacity() * size_of::<i64>()
-            + numbers * size_of::<Number>()
-            + self.pairs.capacity() * size_of::<Pair>()
+            + self.sums.capacity() * size_of::<Number>()
             + self.heap_bytes
     }
 }

@@ -9,18 +9,20 @@ use datafusion::common::alias::AliasGenerator;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{Column, JoinType, NullEquality, Result, ScalarValue, plan_err};
 use datafusion::functions::core::expr_fn::coalesce;
+use datafusion::functions_window::row_number::row_number_udwf;
+use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, FetchType, Join, Limit, LogicalPlan, LogicalPlanBuilder,
-    MaterializedCtePlan, Operator, SkipType, Union, Window, binary_expr, ident, lit,
+    MaterializedCtePlan, Operator, SkipType, SortExpr, Union, Window, WindowFrame, binary_expr,
+    ident, lit,
 };
 
 use super::columns_of;
 use super::shapes::{is_correlated, outer_columns};
-use crate::corrections::set_operations::row_number;
 
 /// Aggregates that return zero for no rows. All others return null.
-const COUNTING: [&str; 3] = ["count", "approx_distinct", "regr_count"];
+const COUNTING: [&str; 2] = ["count", "approx_distinct"];
 
 /// The outer values for which a subquery is evaluated.
 pub(super) struct Domain<'a> {
@@ -298,4 +300,13 @@ pub(super) fn unsupported<T>(what: &str) -> Result<T> {
         "a correlated subquery cannot contain {what}; compute that part for all rows in a WITH \
          clause, and apply the conditions on outer columns to its result"
     )
+}
+
+/// Returns `row_number() OVER (…)` with a frame that does not keep a partition in memory.
+fn row_number(partition_by: Vec<Expr>, order_by: Vec<SortExpr>) -> Expr {
+    let mut call = WindowFunction::new(row_number_udwf(), Vec::new());
+    call.params.partition_by = partition_by;
+    call.params.order_by = order_by;
+    call.params.window_frame = WindowFrame::new(Some(true));
+    call.into()
 }

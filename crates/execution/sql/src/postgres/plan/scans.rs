@@ -18,9 +18,9 @@ use super::{Describer, Step};
 use crate::cut::StagePlan;
 use crate::error::SqlError;
 use crate::estimate::estimate;
-use crate::explain::Explain;
 use crate::gather::Gather;
 use crate::leaf::Leaf;
+use crate::postgres::Mode;
 use crate::query::Planned;
 use crate::ranges::KeySet;
 use crate::stage::Stage;
@@ -61,7 +61,7 @@ impl Describer<'_> {
         {
             node.add_text("No Index", reason.to_string().replace(Index::IMPLIED_PREFIX, ""));
         }
-        if self.how == Explain::Plan {
+        if self.mode == Mode::Explain {
             node.estimated_rows = self.estimates.get(&stage.number()).copied();
             node.shards = Some(gatherer.shard_count(stage)?);
             return Ok(Step { node, labels });

@@ -5,17 +5,17 @@ mod streaming;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Version, header};
+use axum::http::{Extensions, HeaderMap, HeaderValue, Version, header};
 use axum::response::{IntoResponse, Response};
+use breccia_postgres::QueryOptions;
+use breccia_postgres_dialect::tree::Output;
+use breccia_postgres_values::{Error, SqlState};
+use breccia_sql::Buffer;
 use breccia_sql::format::Format;
-use breccia_sql::{Asked, Buffer, SqlError};
-use breccia_types::RequestError;
-use breccia_types::reduce::{Gaps, Misfits};
 use bytes::Bytes;
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 
 use self::streaming::StreamOptions;
 use super::extract::{JsonBody, accepts};
@@ -25,12 +25,10 @@ use super::scan::NDJSON;
 use crate::http::app::App;
 use crate::http::deadline::Deadline;
 use crate::http::limits::QUERY_JSON_BYTES_MAX;
-use crate::http::sql::{Column, End, Event, Query, ShortResult, busy_message, run};
-use crate::http::{consistency, parameters, reduction};
-use crate::status::BUSY;
+use crate::http::sql::{End, Event, Events, Query, run};
+use crate::http::statements::StatementFailure;
+use crate::http::{consistency, parameters};
 
-/// The header that marks a response from the short path.
-const PATH: &str = "breccia-path";
 const JSON: &str = "application/json";
 const CSV: &str = "text/csv";
 const ARROW: &str = "application/vnd.apache.arrow.stream";
@@ -70,8 +68,6 @@ struct ColumnBody {
     r#type: String,
 }
 
-type Events = BoxStream<'static, Result<Event, SqlError>>;
-
 pub(super) async fn query(
     State(app): State<App>,
     version: Version,
@@ -80,21 +76,22 @@ pub(super) async fn query(
     JsonBody(body): JsonBody<QueryBody>,
 ) -> Result<Response, Problem> {
     let consistency = headers.get(consistency::HEADER).map(HeaderValue::as_bytes);
-    let app = app.of(&extensions).querying(consistency)?;
+    let (app, is_consistent) = app.of(&extensions).querying(consistency)?;
     let csv = if body.csv == CsvParam::Spreadsheet { Format::Spreadsheet } else { Format::Csv };
     let formats = [(NDJSON, Format::Ndjson), (CSV, csv), (ARROW, Format::Arrow)];
     let chosen = formats.into_iter().find(|(media_type, _)| accepts(&headers, media_type));
-    let deadline = Deadline::of(&extensions);
-    let mut query = Query {
+    let parameters = parameters::messages(body.parameters.as_deref().map_or("[]", RawValue::get))?;
+    let query = Query {
         sql: body.sql,
-        parameters: parameters::from_json(body.parameters.as_deref().map_or("[]", RawValue::get))?,
+        arguments: parameters::of_query(parameters)?,
         format: chosen.map_or(Format::Ndjson, |(_, format)| format),
-        asked: Asked {
-            misfits: Misfits::skipped_if(body.skip_unfit_rows),
-            gaps: if body.allow_partial { Gaps::Allow } else { Gaps::Refuse },
-            within: reduction::within(deadline.of_step()),
+        options: QueryOptions {
+            skips_unfit_rows: body.skip_unfit_rows,
+            allows_partial: body.allow_partial,
+            is_consistent,
+            ..QueryOptions::default()
         },
-        deadline,
+        deadline: Deadline::of(&extensions),
     };
     let stream = chosen.map(|(media_type, _)| StreamOptions {
         media_type,
@@ -104,49 +101,29 @@ pub(super) async fn query(
         has_summary: body.summary,
         has_columns: body.columns && media_type == NDJSON,
     });
-    let within = query.asked.within;
-    if let Some(result) = ShortResult::of(&app.sql, app.node.clone(), &mut query).await {
-        let response = match stream {
-            Some(it) => it.respond(result.into_events().boxed(), app.sql.buffer(within)).await,
-            None => short_document(result),
-        };
-        let path = [(HeaderName::from_static(PATH), HeaderValue::from_static("short"))];
-        return Ok((path, response.unwrap_or_else(failure)).into_response());
-    }
-    let buffer = app.sql.buffer(within);
-    let events = run(&app.sql, app.node.clone(), query).boxed();
+    let buffer = app.sql.buffer(query.within());
+    let events = run(app, query);
     let response = match stream {
         Some(options) => options.respond(events, buffer).await,
         None => document(events, buffer).await,
     };
-    Ok(response.unwrap_or_else(failure))
+    response.map_err(|error| problem(&error))
 }
 
-/// Responds with the same object as [`document`], in one piece.
-fn short_document(ShortResult { columns, rows, end }: ShortResult) -> Result<Response, SqlError> {
-    let head = document_head(columns)?;
-    let items = array_items(rows.into(), true);
-    let tail = document_tail(&end)?;
-    let body = Body::from([head.as_bytes(), &items[..], tail.as_bytes()].concat());
-    Ok(([(header::CONTENT_TYPE, HeaderValue::from_static(JSON))], body).into_response())
-}
-
-/// Responds with one JSON object with `columns`, `rows`, `coverage`, `bytes_gathered` and any
-/// `notes`. The object is sent only when it is complete, so that an error gets its own status.
-async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, SqlError> {
+/// Responds with one JSON object with `columns`, `rows`, `coverage` and `bytes_gathered`. The
+/// object is sent only when it is complete, so that an error gets its own status.
+async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, Error> {
     let mut columns = Vec::new();
-    let end = loop {
+    let End { coverage, bytes_gathered, .. } = loop {
         let event = events.next().await;
-        match event
-            .ok_or_else(|| RequestError::internal("the result ended without its last event"))??
-        {
-            Event::Columns { columns: named, .. } => columns = named,
+        match event.ok_or_else(|| Error::internal("the result ended without its last event"))?? {
+            Event::Columns(named) => columns = named,
             Event::Rows(lines) if rows.bytes() + lines.len() > QUERY_JSON_BYTES_MAX => {
-                let reason = format!(
+                let message = format!(
                     "the result is larger than {QUERY_JSON_BYTES_MAX} bytes; select fewer rows, \
                      or send the header Accept: {NDJSON}"
                 );
-                return Err(RequestError::InvalidQuery { reason }.into());
+                return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
             }
             Event::Rows(lines) if !lines.is_empty() => {
                 rows.push(array_items(lines, rows.bytes() == 0)).await?;
@@ -155,8 +132,9 @@ async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, SqlE
             Event::End(end) => break end,
         }
     };
-    let head = document_head(columns)?;
-    let tail = document_tail(&end)?;
+    let head = format!(r#"{{"columns":{},"rows":["#, columns_array(columns)?);
+    let coverage = serde_json::to_string(&CoverageBody::new(&coverage)).map_err(Error::internal)?;
+    let tail = format!(r#"],"coverage":{coverage},"bytes_gathered":{bytes_gathered}}}"#);
     let length = HeaderValue::from(head.len() + rows.bytes() + tail.len());
     let [head, tail] = [head, tail].map(|text| stream::iter([Ok(Bytes::from(text))]));
     let body = Body::from_stream(head.chain(rows.into_stream()).chain(tail));
@@ -164,26 +142,11 @@ async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, SqlE
     Ok(([(header::CONTENT_TYPE, json), (header::CONTENT_LENGTH, length)], body).into_response())
 }
 
-/// The text before the rows of a document.
-fn document_head(columns: Vec<Column>) -> Result<String, RequestError> {
-    Ok(format!(r#"{{"columns":{},"rows":["#, columns_array(columns)?))
-}
-
 /// The names and types of a result's columns, as JSON.
-fn columns_array(columns: Vec<Column>) -> Result<String, RequestError> {
-    let body = |Column { name, data_type }| ColumnBody { name, r#type: data_type };
+fn columns_array(columns: Vec<Output>) -> Result<String, Error> {
+    let body = |Output { name, ty, .. }| ColumnBody { name, r#type: ty.to_string() };
     let columns: Vec<_> = columns.into_iter().map(body).collect();
-    serde_json::to_string(&columns).map_err(RequestError::internal)
-}
-
-/// The text after the rows of a document.
-fn document_tail(end: &End) -> Result<String, RequestError> {
-    let End { coverage, bytes_gathered, notes, .. } = end;
-    let coverage = serde_json::to_string(&CoverageBody::new(coverage));
-    let coverage = coverage.map_err(RequestError::internal)?;
-    let notes =
-        if notes.is_empty() { String::new() } else { format!(r#","notes":{}"#, json!(notes)) };
-    Ok(format!(r#"],"coverage":{coverage},"bytes_gathered":{bytes_gathered}{notes}}}"#))
+    serde_json::to_string(&columns).map_err(Error::internal)
 }
 
 /// Converts lines of JSON to array items, with a leading comma unless they are the first.
@@ -198,22 +161,8 @@ fn array_items(lines: Bytes, are_first: bool) -> Bytes {
     items.into()
 }
 
-fn failure(error: SqlError) -> Response {
-    if busy_message(&error).is_none() {
-        return Problem::from(RequestError::from(error)).into_response();
-    }
-    let headers = [(header::CONTENT_TYPE, "application/problem+json"), (header::RETRY_AFTER, "1")];
-    (BUSY.http, headers, problem(error, "/v1/sql").to_string()).into_response()
-}
-
-/// The problem details of an error, with the query's own message if it is `busy`.
-fn problem(error: SqlError, instance: &str) -> Value {
-    let message = busy_message(&error);
-    let mut body = json!(Problem::from(RequestError::from(error)).into_body(instance.to_owned()));
-    if let Some((detail, message)) = body.get_mut("detail").zip(message) {
-        *detail = message.into();
-    }
-    body
+fn problem(error: &Error) -> Problem {
+    StatementFailure::of_query(error).into()
 }
 
 fn names_trailers(value: &HeaderValue) -> bool {

@@ -2,10 +2,11 @@
 
 use axum::http::StatusCode;
 use breccia_postgres_values::{Error, SqlState};
-use breccia_types::Actor;
+use breccia_sql::SqlError;
+use breccia_types::{Actor, RequestError, ShardId};
 use tonic::Code;
 
-use crate::status::Codes;
+use crate::status::{Codes, codes_of};
 
 /// A statement that has failed, and who must act.
 #[derive(Debug)]
@@ -46,6 +47,23 @@ impl StatementFailure {
         let is_unknown = state == SqlState::STATEMENT_COMPLETION_UNKNOWN;
         let title = if is_unknown { "Outcome unknown" } else { "Statement failed" };
         Self { state, message: describe(error), codes: Codes { grpc, http, title }, code, actor }
+    }
+
+    /// A query reports the node's own error if there is one, and otherwise `invalid-query`.
+    pub(crate) fn of_query(error: &Error) -> Self {
+        let state = error.state();
+        let is_canceled = error.converted_from() == Some(&SqlError::Cancelled);
+        let own = error.converted_from::<RequestError>();
+        let message = own.map_or_else(|| describe(error), ToString::to_string);
+        let cause = match own {
+            Some(own) => own.clone(),
+            None if is_canceled || state == SqlState::INSUFFICIENT_RESOURCES => {
+                RequestError::Busy { shard: ShardId::META }
+            }
+            None if state == SqlState::INTERNAL_ERROR => RequestError::internal(&message),
+            None => RequestError::InvalidQuery { reason: String::new() },
+        };
+        Self { state, message, codes: codes_of(&cause), code: cause.code(), actor: cause.actor() }
     }
 }
 

@@ -9,7 +9,10 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::Response;
-use breccia_sql::{Buffer, SqlError};
+use breccia_postgres_dialect::tree::Output;
+use breccia_postgres_values::Error;
+use breccia_sql::Buffer;
+use breccia_sql::postgres::error_of;
 use breccia_types::RequestError;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
@@ -18,14 +21,12 @@ use http_body_util::StreamBody;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use super::{ARROW, CoverageBody, Events, NDJSON, columns_array, problem};
+use super::{ARROW, CoverageBody, NDJSON, columns_array, problem};
 use crate::http::limits::QUERY_JSON_BYTES_MAX;
-use crate::http::sql::{Column, End, Event};
+use crate::http::sql::{End, Event, Events};
 
 /// The trailer with the coverage. It is also a header if the whole result was held back.
 const COVERAGE: &str = "breccia-coverage";
-/// The header with the notes about the query, as a JSON array.
-const NOTES: &str = "breccia-notes";
 /// Bytes of a result that are held back, unless it may be partial.
 const HELD_BYTES_MAX: usize = 1 << 20;
 /// How long the first rows are held back, unless the result may be partial.
@@ -56,8 +57,8 @@ impl StreamOptions {
         self,
         mut events: Events,
         mut held: Buffer,
-    ) -> Result<Response, SqlError> {
-        let (columns, notes) = planned(&mut events).await?;
+    ) -> Result<Response, Error> {
+        let columns = planned(&mut events).await?;
         if self.has_columns {
             held.push(format!("{{\"columns\":{}}}\n", columns_array(columns)?).into()).await?;
         }
@@ -72,18 +73,15 @@ impl StreamOptions {
         let frames = stream::unfold(Some(events), move |events| async move {
             let mut events = events?;
             Some(match events.next().await? {
-                Ok(Event::Columns { .. } | Event::Progress(_)) => (Vec::new(), Some(events)),
+                Ok(Event::Columns(_) | Event::Progress(_)) => (Vec::new(), Some(events)),
                 Ok(Event::Rows(rows)) => (vec![Ok(Frame::data(rows))], Some(events)),
                 Ok(Event::End(end)) => match missing_shard(&end).filter(|_| !is_reported) {
                     None => (self.end(&end), None),
-                    Some(error) => (self.failure(error.into()), None),
+                    Some(error) => (self.failure(&error_of(error.into())), None),
                 },
-                Err(error) => (self.failure(error), None),
+                Err(error) => (self.failure(&error), None),
             })
         });
-        if let Some(notes) = notes {
-            headers.insert(NOTES, notes);
-        }
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.media_type));
         headers.insert(header::TRAILER, HeaderValue::from_static(COVERAGE));
         let mut response = Response::new(Body::new(StreamBody::new(frames.flat_map(stream::iter))));
@@ -92,7 +90,7 @@ impl StreamOptions {
     }
 
     /// Moves the first rows into `held`, and returns the event after them if it has arrived.
-    async fn hold(self, events: &mut Events, held: &mut Buffer) -> Result<Option<Event>, SqlError> {
+    async fn hold(self, events: &mut Events, held: &mut Buffer) -> Result<Option<Event>, Error> {
         let (bytes_max, time_max) = match self {
             Self { has_summary: true, .. } => (0, None),
             Self { allows_partial: true, .. } => (QUERY_JSON_BYTES_MAX, None),
@@ -105,7 +103,7 @@ impl StreamOptions {
                 None => events.next().await,
             };
             match event.transpose()? {
-                Some(Event::Columns { .. } | Event::Progress(_)) => {}
+                Some(Event::Columns(_) | Event::Progress(_)) => {}
                 Some(Event::Rows(rows)) if held.bytes() + rows.len() < bytes_max => {
                     held.push(rows).await?;
                     until = until.or_else(|| time_max.map(|time| Instant::now() + time));
@@ -121,8 +119,8 @@ impl StreamOptions {
         summary.chain([Frame::trailers(coverage_of(end))]).map(Ok).collect()
     }
 
-    fn failure(self, error: SqlError) -> Frames {
-        let line = self.last_line(&json!({ "error": problem(error, "") }));
+    fn failure(self, error: &Error) -> Frames {
+        let line = self.last_line(&json!({ "error": problem(error).into_body(String::new()) }));
         match self {
             // Many clients discard the body of an aborted response.
             Self { has_summary: true, .. } => vec![Ok(line)],
@@ -137,16 +135,15 @@ impl StreamOptions {
     }
 }
 
-/// Waits until the query has been planned, and returns its columns, and its notes if it has any.
-async fn planned(events: &mut Events) -> Result<(Vec<Column>, Option<HeaderValue>), SqlError> {
+/// Waits until the query has started, and returns its columns.
+async fn planned(events: &mut Events) -> Result<Vec<Output>, Error> {
     while let Some(event) = events.next().await {
         // Only progress is reported before the columns.
-        if let Event::Columns { columns, notes } = event? {
-            let notes = (!notes.is_empty()).then(|| json!(notes).to_string());
-            return Ok((columns, notes.and_then(|notes| notes.parse().ok())));
+        if let Event::Columns(columns) = event? {
+            return Ok(columns);
         }
     }
-    Ok((Vec::new(), None))
+    Ok(Vec::new())
 }
 
 /// The error for a partial result whose client would not notice that rows are missing.
