@@ -195,7 +195,7 @@ const steps = {
     await visit.press('prices');
     assert.equal(await editor.inputValue(), 'select * from prices');
     await visit.press('Explain');
-    await visit.page.locator('.tree .tree').first().waitFor();
+    await visit.sees(/Scan .*on prices .*actual rows=/);
     await visit.inspect('plan');
     const digits = '(values (0), (1), (2), (3), (4), (5), (6), (7), (8), (9))';
     await run(
@@ -211,7 +211,7 @@ const steps = {
       'with recursive r(n) as (select 3 union all select n - 1 from r where n > 0) select 6 % n from r',
       'by zero',
     );
-    await run('select "<b>" from prices', /No field named/);
+    await run('select "<b>" from prices', 'column "<b>" does not exist');
     await run(`select * from (values ('<i>', 3), ('b', 5)) as t(name, sold)`, '2 rows');
     await visit.page.getByLabel('Show as').selectOption('Chart');
     assert.equal(await visit.lastPoint('sold by name'), 'b\nsold: 5');

@@ -215,11 +215,19 @@ const steps = {
     ]);
     await query(visit, "select max(paid), 'x' as __proto__ from sales");
     await visit.seesTable('Result', [
-      ['max(sales.paid)', '__proto__'],
+      ['max', '__proto__'],
       ['2026-07-01 09:30:00.123456-02:30', 'x'],
     ]);
     await query(visit, 'select max(due) as paid from sales');
     await visit.seesTable('Result', [['paid'], ['2026-07-01 12:00:00']]);
+    await query(
+      visit,
+      "select paid + interval '1 hour' as due, paid at time zone 'UTC' as paid from sales where id = 2",
+    );
+    await visit.seesTable('Result', [
+      ['due', 'paid'],
+      ['2026-07-01 10:30:00.123456-02:30', '2026-07-01 12:00:00.123456'],
+    ]);
     await query(visit, 'select a.id, b.id from numbers a join numbers b on b.id = a.id + 1 where a.id = 7');
     await visit.seesTable('Result', [
       ['id', 'id_2'],
@@ -236,10 +244,41 @@ const steps = {
       await visit.page.getByLabel('Show as').selectOption('Chart');
       assert.equal(await visit.lastPoint(title), expected);
     }
+  },
+
+  async 'shows the results, plans and errors of psql'(visit) {
+    await query(visit, 'select min(price), max(price), max(ratio) as ratio, avg(id) from sales');
+    await visit.seesTable('Result', [
+      ['min', 'max', 'ratio', 'avg'],
+      ['1.00', '19.90', '9007199254740993', '6.3333333333333333'],
+    ]);
+    await query(visit, `select attrs::jsonb, '"1"'::jsonb as quoted from sales where attrs @> '{}'`);
+    await visit.seesTable('Result', [
+      ['attrs', 'quoted'],
+      ['{"1": 1.10, "b": 9007199254740993}', '"1"'],
+    ]);
+    await query(visit, 'selct 1');
+    await visit.sees('syntax error at or near "selct" at character 1. Did you mean SELECT?');
+    await query(visit, 'select * from slaes');
+    await visit.sees('relation "slaes" does not exist at character 15. Did you mean sales?');
     await query(visit, 'explain select 1');
     await visit.sees(/^Planned in/);
+    assert.deepEqual(await visit.texts('main pre'), ['Result\nExecutor: rows']);
     await query(visit, 'select * from numbers limit 16', 'Explain');
     await visit.sees(/^16 rows in/);
+  },
+
+  async 'suggests queries and names that are valid'(visit) {
+    await write('create table logins ("user" text primary key)');
+    await write("insert into logins values ('ann')");
+    await open(visit, 'tables/logins');
+    await visit.follow('Query with SQL');
+    await visit.press('Run');
+    await visit.seesTable('Result', [['user'], ['ann']]);
+    const editor = visit.page.getByLabel('SQL');
+    await editor.fill('select * from logins order by us');
+    await visit.press('user');
+    assert.equal(await editor.inputValue(), 'select * from logins order by "user"');
   },
 
   async 'follows a publish, a rollback, a truncation and a drop'(visit) {

@@ -9,14 +9,16 @@ import { fromReadable, mayReadSome } from '../permissions.js';
 import { parseTimestamp } from '../timestamps.js';
 import { cell, fieldText, numeric } from '../values.js';
 import { suggestions } from './completion.js';
-import { isInstant } from './instants.js';
 
 const SERIES_MAX = 6;
 const ROWS_MAX = 1000;
 /** Wide results show fewer rows, so that the table stays responsive. */
 const CELLS_MAX = 20_000;
+const NUMBER_TYPES = ['smallint', 'integer', 'bigint', 'numeric', 'real', 'double precision'];
+const TIME_TYPES = ['date', 'timestamp with time zone', 'timestamp without time zone'];
 
-/** @typedef {(string | null)[]} Row The texts of a row's fields. Names cannot identify them, because they may repeat. */
+/** @typedef {(string | null)[]} Row The texts of a row's fields, in the order of the columns. */
+/** @typedef {Schemas['Answer']['columns']} Columns */
 /** @typedef {Awaited<ReturnType<typeof execute>>} Result */
 
 /** @param {Page} page */
@@ -29,8 +31,6 @@ export function query(page) {
   const skip = h('input', { type: 'checkbox' });
   const [status, result] = [h('div', { role: 'status' }), h('div')];
   let running = new AbortController();
-  /** @type {Table[]} */
-  let tables = [];
   /** @param {string} [prefix] */
   const run = async (prefix = '') => {
     running.abort();
@@ -42,7 +42,7 @@ export function query(page) {
     const began = performance.now();
     const signal = AbortSignal.any([own.signal, page.signal]);
     const query = { sql: prefix + editor.value, skip_unfit_rows: skip.checked };
-    const outcome = await execute(query, tables, signal).then(
+    const outcome = await execute(query, signal).then(
       (result) => ({ message: describe(result, performance.now() - began), result }),
       (error) => ({ message: own.signal.aborted ? note('The query was stopped.') : failure(error), result: null }),
     );
@@ -58,7 +58,7 @@ export function query(page) {
   });
   const fields = async () => {
     const { tables: visible = [] } = await get('/v1/tables', { signal: page.signal });
-    tables = visible.filter(({ name }) => mayReadSome(name));
+    const tables = visible.filter(({ name }) => mayReadSome(name));
     const example = tables.find(({ columns }) => columns.length)?.name ?? tables[0]?.name;
     if (!editor.value && example) editor.value = `select count(*) ${fromReadable(example)}`;
     const label = h('label', { class: 'full' }, 'SQL (Ctrl+Enter runs it)', editor);
@@ -68,78 +68,65 @@ export function query(page) {
   return [section('Query', 'breccia sql QUERY', live(page, 0, fields), status), result];
 }
 
-/** @param {Schemas['Query']} query @param {Table[]} tables @param {AbortSignal} signal */
-async function execute(query, tables, signal) {
+/** @param {Schemas['Query']} query @param {AbortSignal} signal */
+async function execute(query, signal) {
   const headers = { accept: 'application/x-ndjson' };
   const body = { ...query, columns: true, summary: true };
   const response = await send('POST', '/v1/sql', { body, headers, signal, timeoutMs: LONG_TIMEOUT_MS });
   /** @type {string[]} */
   const lines = [];
   const isComplete = await readLines(response, (line) => lines.push(line), { linesMax: ROWS_MAX + 2 });
-  /** @type {Pick<Schemas['Answer'], 'columns'>} */
+  /** @type {{ columns: Columns }} */
   const { columns } = JSON.parse(lines.shift() ?? '{"columns": []}');
   // The summary can also be the last line of a response that was not read to its end.
   const last = lines.pop() ?? '{}';
   /** @type {{ coverage?: Schemas['Coverage'], error?: Schemas['Problem'] }} */
   const summary = isComplete ? JSON.parse(last) : {};
   if (summary.error) throw new Error(summary.error.detail);
-  const types = columns.map(({ name, type }) => {
-    if (!type.startsWith('Timestamp')) return '';
-    return type.includes('"') || isInstant(name, query.sql, tables) ? 'timestamp with time zone' : 'timestamp';
-  });
   const rows = lines
     .slice(0, Math.ceil(CELLS_MAX / columns.length))
-    .map((line) => parts(line).map(([, json], at) => fieldText(json, types[at])));
-  const names = columns.map(({ name }) => name);
-  /** @type {string[]} */
-  const notes = JSON.parse(response.headers.get('breccia-notes') ?? '[]');
-  if (types.includes('timestamp')) notes.push('a timestamp without an offset is in UTC if it comes from an instant');
+    .map((line) => parts(line).map(([, json], at) => resultText(json, columns[at].type)));
   return {
-    names,
+    columns,
     rows,
-    notes,
-    isPlan: names.join() === 'runs,plan' && /\bexplain\b/i.test(query.sql),
+    isPlan: /\bexplain\b/i.test(query.sql) && columns[0]?.name === 'QUERY PLAN' && columns[0].type === 'text',
     isComplete: isComplete && rows.length === lines.length,
     skipped: summary.coverage?.skipped ?? 0,
   };
 }
 
+/** A result embeds JSON as it is, whereas a stored row may have it inside a string. @param {string} json @param {string} type */
+const resultText = (json, type) => (type.startsWith('json') && json !== 'null' ? json : fieldText(json, type));
+
 /** @param {Result} result @param {number} ms */
-function describe({ rows, notes, isPlan, isComplete, skipped }, ms) {
-  // The rows of a plan are its parts. It has the query's count only if the query was run.
-  const total = isPlan ? /\nthe result has (\d+) rows$/.exec(rows[0]?.[1] ?? '')?.[1] : rows.length;
+function describe({ rows, isPlan, isComplete, skipped }, ms) {
+  // A plan has the query's count in its first line, and only if the query was run.
+  const total = isPlan ? /\(actual rows=(\d+)/.exec(rows[0]?.[0] ?? '')?.[1] : rows.length;
   const extent = total === undefined ? 'Planned' : count(Number(total), 'row');
   return note(
-    `${isComplete ? '' : 'The first '}${extent} in ${duration(1000 * ms)}.`,
+    `${isComplete || isPlan ? '' : 'The first '}${extent} in ${duration(1000 * ms)}.`,
     !isComplete && ' The rest is too large for this page: add a limit, or use the command line.',
     skipped > 0 && ` Skipped ${count(skipped, 'row')} not matching the declared columns.`,
-    notes.map((text) => ` Note: ${text}.`),
   );
 }
 
 /** @param {Result} result @param {Schemas['Query']} query @param {AbortSignal} signal */
-function show({ names, rows, isPlan }, query, signal) {
-  if (isPlan)
-    return section(
-      'Plan',
-      undefined,
-      rows.map(([runs, plan]) => [h('h3', {}, runs), tree(plan ?? '')]),
-    );
-  const isNumeric = (/** @type {number} */ at) =>
-    rows.some((row) => row[at] !== null) && rows.every((row) => row[at] === null || numeric(row[at]) !== null);
+function show({ columns, rows, isPlan }, query, signal) {
+  if (isPlan) return section('Plan', undefined, h('pre', { tabindex: 0 }, rows.map(([line]) => line).join('\n')));
+  const isNumeric = (/** @type {number} */ at) => NUMBER_TYPES.includes(columns[at].type);
   const grid = table(
     'Result',
     rows,
-    names.map((name, at) => [name, (row) => cell(row[at]), isNumeric(at) ? 'number' : undefined]),
+    columns.map(({ name }, at) => [name, (row) => cell(row[at]), isNumeric(at) ? 'number' : undefined]),
   );
-  const measures = [...names.keys()].slice(1).filter(isNumeric).slice(0, SERIES_MAX);
+  const measures = [...columns.keys()].slice(1).filter(isNumeric).slice(0, SERIES_MAX);
   const view = h('div', {}, grid);
   const choice = h('select', {}, h('option', {}, 'Table'), h('option', {}, 'Chart'));
   choice.addEventListener('change', () => {
     const drawn = () =>
-      measures.length
-        ? plot(names, rows, measures, isNumeric(0))
-        : note('A chart needs a column for its x axis, followed by numeric columns.');
+      measures.length && rows.length
+        ? plot(columns, rows, measures)
+        : note('A chart needs rows with a column for its x axis, followed by numeric columns.');
     fill(view, choice.value === 'Table' ? grid : drawn());
   });
   const status = h('div', { role: 'status' });
@@ -156,13 +143,14 @@ function show({ names, rows, isPlan }, query, signal) {
 
 /**
  * Draws columns over the first one.
- * @param {string[]} names @param {Row[]} rows @param {number[]} measures @param {boolean} isNumeric
+ * @param {Columns} columns @param {Row[]} rows @param {number[]} measures
  */
-function plot(names, rows, measures, isNumeric) {
+function plot(columns, rows, measures) {
+  const [names, { type }] = [columns.map(({ name }) => name), columns[0]];
   const labels = rows.map(([label]) => label ?? 'null');
   const times = labels.flatMap((label) => parseTimestamp(label, 'local') ?? []);
-  const isTime = times.length === labels.length;
-  const isScale = isTime || (isNumeric && !labels.includes('null'));
+  const isTime = TIME_TYPES.includes(type) && times.length === labels.length;
+  const isScale = isTime || (NUMBER_TYPES.includes(type) && labels.every((label) => numeric(label) !== null));
   const positions = isTime
     ? times.map(({ ms, fraction }) => ms + 1000 * Number(fraction))
     : labels.map((label, at) => (isScale ? Number(label) : at));
@@ -179,20 +167,4 @@ function plot(names, rows, measures, isNumeric) {
     y: { label: shortened(measured, 36) },
     height: 340,
   });
-}
-
-/** Nests the lines of a plan by their indentation. @param {string} plan */
-function tree(plan) {
-  const root = h('ul', { class: 'tree' });
-  const open = [{ indent: 0, list: root }];
-  for (const line of plan.split('\n').filter((line) => line.trim())) {
-    const indent = line.length - line.trimStart().length;
-    while (open[0].indent > indent) open.shift();
-    const parent = open[0].list.lastElementChild;
-    if (indent > open[0].indent && parent)
-      open.unshift({ indent, list: parent.appendChild(h('ul', { class: 'tree' })) });
-    const [, operator, details] = /^(\w*)(.*)$/.exec(line.trim()) ?? [];
-    open[0].list.append(h('li', {}, h('strong', {}, operator), details));
-  }
-  return root;
 }

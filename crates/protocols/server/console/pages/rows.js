@@ -18,7 +18,7 @@ const COLUMNS_PREVIEW_BYTES = 64 << 10;
  * @param {Page} page @param {Table} described
  */
 export async function rows({ signal }, described) {
-  const { name, kind, columns } = described;
+  const { name, kind } = described;
   const parts = { table: name };
   let state = Object.fromEntries(new URLSearchParams(location.hash.replace(/^[^?]*/, '')));
   const search = searchFields(described, state, 'Keys that begin with');
@@ -82,9 +82,7 @@ export async function rows({ signal }, described) {
     );
   };
   await load();
-  const sql = link('Query with SQL', ['query'], {
-    sql: `select ${columns.length ? '* exclude (_value)' : '*'} ${fromReadable(name)} limit 100`,
-  });
+  const sql = link('Query with SQL', ['query'], { sql: `select * ${fromReadable(name)} limit 100` });
   const controls = form(
     { 'aria-label': 'Search rows' },
     [search.labels, h('button', {}, 'Show'), h('p', {}, sql)],

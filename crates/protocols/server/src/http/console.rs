@@ -59,7 +59,6 @@ const FILES: &[(&str, &str)] = files![
     "pages/rows.js",
     "pages/row.js",
     "pages/query.js",
-    "pages/instants.js",
     "pages/completion.js",
     "pages/movement.js",
     "pages/backups.js",
