@@ -93,6 +93,6 @@ bench-questions: $(BUILD_UNLESS_GIVEN) ## Compare repeated queries with DuckDB, 
 	@tools/build/setup.sh python3-venv
 	@bench/questions.sh
 
-bench-tpch: $(BUILD_UNLESS_GIVEN) ## Compare the TPC-H queries with DuckDB, on one node and on three; option: SCALE (1)
+bench-tpch: $(BUILD_UNLESS_GIVEN) ## Compare the TPC-H queries with DuckDB, on one node and on three; options: SCALE (1), NODES, ROUNDS, SEED, ONLY, KEEP (a folder), RESTART=0
 	@tools/build/setup.sh python3-venv
 	@bench/tpch.sh

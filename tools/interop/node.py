@@ -36,6 +36,7 @@ def query(sql: str) -> list[Row]:
     connection.request("POST", "/v1/sql", json.dumps({"sql": sql}).encode(), headers)
     response = connection.getresponse()
     body = response.read()
+    connection.close()
     assert response.status == 200, (sql, body)
     return rows_of(pyarrow.ipc.open_stream(body).read_all())
 
