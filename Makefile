@@ -203,7 +203,7 @@ redis-libraries: $(BUILD_UNLESS_GIVEN) ## Test Redis libraries on three nodes, a
 moments-compare: $(BUILD_UNLESS_GIVEN) ## Compare restores to a moment with what Valkey held then; options: MOMENTS (40), SEED
 	@tools/compare/moments.sh
 
-sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random statements with PostgreSQL's and DuckDB's; options: REFERENCE, POSTGRES_BIN, NODES, QUERIES, SELECTIVE, STATEMENTS, LOOKUPS, SEED, SKIP
+sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random statements with PostgreSQL's; options: POSTGRES_BIN, NODES, QUERIES, SELECTIVE, STATEMENTS, SPILLING, SEED, SKIP
 	@tools/compare/sql.sh
 
 postgres-clients: $(BUILD_UNLESS_GIVEN) ## Compare what psql, drivers, ORMs and a notebook get from three secured nodes and from PostgreSQL; option: ONLY

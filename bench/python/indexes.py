@@ -1,4 +1,4 @@
-"""Measures indexes and the short path on one node, beside PostgreSQL and SQLite.
+"""Measures indexes and small queries on one node, beside PostgreSQL and SQLite.
 
 A row has a key of ten digits, two integers and a title. The index is on the integer `due`, each of
 whose values occurs in 20 scattered rows.

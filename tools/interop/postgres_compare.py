@@ -4,7 +4,10 @@ It compares values, column names, types, modifiers and SQLSTATEs, and prints a s
 cause of differences. Queries that Breccia rejects as unsupported are counted separately.
 
 A query of tables runs with `breccia.executor` at `auto` and at `analytical`. The run fails if `explain`
-shows that `auto` has given too few of them to the row executor.
+shows that `auto` has given too few of them to the row executor. Each table has a twin with random
+indexes, and the run also fails if no lookup uses one of those.
+
+Each query is also sent to REST, whose answer must equal that of the port in UTC.
 
 Each round has its own time zone and tables, and the rounds take turns on the servers. A server
 without an HTTP address gets no tables. tools/compare/sql.sh starts suitable nodes.
@@ -25,11 +28,12 @@ from typing import NamedTuple
 import postgres_server
 import sql_tables
 from failures import Failure, require
-from postgres_queries import Relational, Typed, parts_of, request_of
+from postgres_queries import Typed, parts_of, request_of
 from postgres_session import Answer, Error, Plan, Reference, Request, Result, Session
 from postgres_verdict import CONDITIONAL, DATA_EXCEPTION, Outcome, Verdict, judge
-from sql_engines import Breccia
+from rest_session import RestSession, as_in_rest
 from sql_lookups import Lookups, on_twins, random_indexes, twin_of
+from sql_queries import Queries
 from sql_tables import Table
 from sql_tree import Tree, shrink
 
@@ -46,6 +50,11 @@ EXPLAINED = "explained"
 ROW_EXECUTOR_SHARE_MIN = 0.5
 # With fewer queries, the share depends on a few tables.
 EXPLAINED_MIN = 200
+LOOKUPS = "in the part lookups"
+USED_INDEX = "lookups that used an index"
+# With fewer lookups, all of them may happen to scan.
+LOOKUPS_MIN = 15
+THROUGH_REST = " through REST"
 ATTEMPTS_MAX = 1000
 ROWS_SHOWN = 5
 
@@ -103,6 +112,9 @@ class Report:
             or self.counts[ROW_EXECUTOR] >= ROW_EXECUTOR_SHARE_MIN * explained,
             f"the row executor ran only {self.counts[ROW_EXECUTOR]} of {explained} queries",
         )
+        require(
+            self.counts[LOOKUPS] < LOOKUPS_MIN or self.counts[USED_INDEX], "no lookup used an index"
+        )
         sys.exit(bool(self.findings))
 
 
@@ -122,6 +134,7 @@ class Round(contextlib.ExitStack):
         self.analytical = self.enter_context(
             contextlib.closing(Session(self.server.url, self.zone, executor="analytical"))
         )
+        self.utc = self.enter_context(contextlib.closing(Session(self.server.url, "UTC")))
         # The keys are appended to a symptom.
         self.executors = {"": self.breccia, " in the analytical engine": self.analytical}
         self.reference = self.enter_context(
@@ -147,14 +160,15 @@ class Round(contextlib.ExitStack):
                 if not any(self.compare(part, self.generate(part)) for _ in range(ATTEMPTS_MAX)):
                     raise Failure(f"no query of the part {part} could be compared")
 
-    def rest(self) -> Breccia:
+    def rest(self) -> RestSession:
         """Returns a new connection, because a node closes those that stay idle."""
-        return Breccia(self.server.http)
+        return RestSession(self.server.http)
 
     def create_tables(self) -> None:
         rest = self.rest()
         types = {name: it for name, it in sql_tables.COLUMNS.items() if name not in self.omitted}
         sizes = [self.dice.choice(FIRST_TABLE_ROWS), self.dice.choice([0, 1, 4, 7, 7, 7]), 10]
+        indexes = list(filter(self.omitted.isdisjoint, self.indexes))
         for name, size in zip("tuv", sizes, strict=True):
             table = sql_tables.table(self.dice, f"{name}{self.seed}", size, self.is_extreme)
             self.tables.append(table)
@@ -162,9 +176,12 @@ class Round(contextlib.ExitStack):
             for copy in (table, twin_of(table)):
                 rest.create(copy, types)
                 self.callback(self.drop, copy)
-            for index in filter(self.omitted.isdisjoint, self.indexes):
+            # Writes fill half of the indexes, and builds fill the others.
+            for index in indexes[::2]:
                 rest.create_index(twin_of(table), index)
             self.write(table, list(table.rows))
+            for index in indexes[1::2]:
+                rest.create_index(twin_of(table), index)
         for table in self.tables:
             rest.wait_for_indexes(twin_of(table))
 
@@ -181,7 +198,7 @@ class Round(contextlib.ExitStack):
         self.is_binary = part != "relational" and self.dice.random() < 0.15
         self.forces_twins = not self.forces_twins
         if part == "relational":
-            return Relational(self.dice, self.is_extreme, self.tables).statement()
+            return Queries(self.dice, self.is_extreme, self.tables).statement()
         if part == "lookups":
             lookups = functools.partial(Lookups, self.dice, self.is_extreme, self.tables[0])
             if self.dice.random() < 0.2:
@@ -223,7 +240,35 @@ class Round(contextlib.ExitStack):
             if check.verdict.outcome in (Outcome.DIFFERENT, Outcome.REJECTED):
                 return check._replace(verdict=verdict._replace(cause=verdict.cause + route))
             checks.append(check)
-        return max(checks, key=lambda it: it.verdict.outcome is Outcome.TOLERATED)
+        return self.rest_difference(query, checks[0]) or max(
+            checks, key=lambda it: it.verdict.outcome is Outcome.TOLERATED
+        )
+
+    def rest_difference(self, query: Tree, on_port: Check) -> Check | None:
+        """Compares REST with the port, and reuses the port's answer if its request was the same."""
+        if not self.server.http:
+            return None
+        request = request_of(query, self.binds, is_binary=False)
+        if (found := self.rest().answer(request)) is None:
+            request = request_of(query, binds=False, is_binary=False)
+            found = self.rest().answer(request)
+            assert found is not None
+        is_same = self.zone == "UTC" and request == on_port.request
+        expected = as_in_rest(on_port.found if is_same else self.utc.answer(request))
+        verdict = self.judge_text(query, found, expected)
+        self.report.counts[f"runs{THROUGH_REST}"] += 1
+        self.report.counts[f"runs{THROUGH_REST} with parameters"] += bool(request.parameters)
+        if verdict.outcome is Outcome.EQUAL:
+            return None
+        check = Check(verdict, request, found, expected)
+        # These rules cover what can differ between two runs on the same port.
+        is_unstable = isinstance(found, Error) and self.confirmed_rule(query, check)
+        if verdict.cause in ("equal-numbers", "summation-order") or is_unstable:
+            return None
+        return check._replace(verdict=Verdict(Outcome.DIFFERENT, verdict.cause + THROUGH_REST))
+
+    def judge_text(self, query: Tree, found: Answer, expected: Answer) -> Verdict:
+        return judge(query, found, expected, is_binary=False)
 
     def routes(self, query: Tree) -> dict[str, tuple[Session, Tree]]:
         """Returns the runs of a query. The slower engine takes turns on the tables and their twins."""
@@ -300,9 +345,10 @@ class Round(contextlib.ExitStack):
         counts["with parameters"] += bool(check.request.parameters)
         counts["with binary results"] += self.is_binary
         if self.explains(part) and isinstance(check.found, Result):
-            plan = self.plan(query, check.request)
-            counts[EXPLAINED] += 1
-            counts[ROW_EXECUTOR] += plan is not None and plan.executor == "rows"
+            self.count_plan(query, check.request)
+            if part == "lookups":
+                plan = self.breccia.plan(self.request(on_twins(query)))
+                counts[USED_INDEX] += plan is not None and plan.uses_index
         match check.verdict:
             case Verdict(Outcome.TOLERATED, rule):
                 self.report.rules[rule] += 1
@@ -314,6 +360,11 @@ class Round(contextlib.ExitStack):
 
     def explains(self, part: str) -> bool:
         return part != "constants"
+
+    def count_plan(self, query: Tree, request: Request) -> None:
+        plan = self.plan(query, request)
+        self.report.counts[EXPLAINED] += 1
+        self.report.counts[ROW_EXECUTOR] += plan is not None and plan.executor == "rows"
 
     def plan(self, query: Tree, request: Request) -> Plan | None:
         return self.breccia.plan(request)
@@ -345,8 +396,10 @@ class Round(contextlib.ExitStack):
     def show(self, query: Tree, check: Check) -> None:
         print(f"  {check.request.sql}", *map(tuple, check.request.parameters))
         self.show_tables(query)
-        print(f"  Breccia:    {summary(check.found, check.expected)[:600]}")
-        print(f"  PostgreSQL: {summary(check.expected, check.found)[:600]}", flush=True)
+        is_rest = check.verdict.cause.endswith(THROUGH_REST)
+        ours, theirs = ("REST:", "the port:") if is_rest else ("Breccia:", "PostgreSQL:")
+        print(f"  {ours:11} {summary(check.found, check.expected)[:600]}")
+        print(f"  {theirs:11} {summary(check.expected, check.found)[:600]}", flush=True)
 
     def show_tables(self, query: Tree) -> None:
         names = [it for it in ["_key", *sql_tables.COLUMNS] if re.search(rf"\b{it}\b", query.sql())]

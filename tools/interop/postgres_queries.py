@@ -1,4 +1,4 @@
-"""Generates queries in PostgreSQL's dialect: typed expressions, and those of `sql_queries`."""
+"""Generates queries around typed expressions, and turns any generated query into a request."""
 
 import re
 from dataclasses import replace
@@ -6,23 +6,12 @@ from pathlib import Path
 from random import Random
 
 from postgres_session import TYPES, Parameter, Request
-from sql_queries import Queries
 from sql_tree import Tree
 
 CHOICE = re.compile(r"`(.*?)`")
 SYMBOL = re.compile(r"<([A-Za-z]\w*(?:\[\])?)>")
-# The forms of `sql_queries` that PostgreSQL lacks.
-FOREIGN = re.compile(
-    r"try_cast|ends_with|contains|median|ignore nulls|qualify|group by all|round\(\{F\},"
-    r"|\{I\} as boolean|\{B\} as bigint"
-)
-# The forms that it spells differently. `sql_queries` uses the JSON column as text.
-SPELLINGS = [
-    (re.compile(r"^\w+_value(\(\{0\} order by .*)"), r"(array_agg\1)[1]"),
-    (re.compile(r"as double\)"), "as double precision)"),
-    (re.compile(r"^(date_bin.*)\)$"), r"\1, timestamp '1970-01-01')"),
-    (re.compile(r"^((x\d+\.)?j)$"), r"cast(\1 as text)"),
-]
+# `sql_queries` uses the JSON column as text.
+JSON_COLUMN = re.compile(r"(x\d+\.)?j")
 # Queries in which the expression {0} is a key or an argument of an aggregate.
 KEY_USES = [
     "select id from {1} order by {0}`; desc``;; nulls first; nulls last`, id",
@@ -56,10 +45,9 @@ def request_of(query: Tree, binds: bool, is_binary: bool) -> Request:
             return f"${bound.index(part) + 1}"
         if part.form == "float literal":
             return f"float8 '{part.value}'"
-        text = part.text
-        for pattern, spelling in [] if query.kind.startswith("expression") else SPELLINGS:
-            text = pattern.sub(spelling, text)
-        return text
+        if not query.kind.startswith("expression") and JSON_COLUMN.fullmatch(part.text):
+            return f"cast({part.text} as text)"
+        return part.text
 
     parameters = (
         Parameter("" if it.form == "untyped" else TYPES.get(it.kind, it.kind), it.value or "")
@@ -78,12 +66,6 @@ def parts_of(query: Tree) -> list[Tree]:
     return sorted(
         (Tree(query.kind, text, (it, *table)) for it in parts), key=lambda it: len(it.sql())
     )
-
-
-class Relational(Queries):
-    def choose(self, *texts: str) -> str:
-        text = super().choose(*texts)
-        return self.choose(*texts) if FOREIGN.search(text) else text
 
 
 class Typed:

@@ -179,19 +179,23 @@ class SelectiveRound(Round):
             return None
         if isinstance(expected, Result) and len(expected.rows) > RESULT_ROWS_MAX:
             return None
+        checks = []
         for route, session in self.executors.items():
             found = self.answer(session, query)
             verdict = self.judge(query, found, expected)
             self.latest = Check(verdict, self.request(query), found, expected)
             if verdict.outcome in (Outcome.DIFFERENT, Outcome.REJECTED):
                 return self.latest._replace(verdict=verdict._replace(cause=verdict.cause + route))
+            checks.append(self.latest)
+        if self.block is None and query.kind not in WRITES:
+            return self.rest_difference(query, checks[0]) or self.latest
         return self.latest
 
+    def judge_text(self, query: Tree, found: Answer, expected: Answer) -> Verdict:
+        return super().judge_text(ordering_part(query), found, expected)
+
     def judge(self, statement: Tree, found: Answer, expected: Answer) -> Verdict:
-        # The order of a nested query is that of its last part.
-        while statement.kind in ("subquery first", "with"):
-            statement = statement.children[-1]
-        verdict = judge(statement, found, expected, self.is_binary)
+        verdict = judge(ordering_part(statement), found, expected, self.is_binary)
         tags = {it.tag for it in (found, expected) if isinstance(it, Result)}
         if verdict.outcome is Outcome.EQUAL and len(tags) > 1:
             return Verdict(Outcome.DIFFERENT, "count")
@@ -203,6 +207,13 @@ class SelectiveRound(Round):
             print(f"  {kind}, {len(table.rows)} rows:", "; ".join(table.definitions(False)))
         for write in self.block or []:
             print(f"  earlier in the block: {write.sql}", *map(tuple, write.parameters))
+
+
+def ordering_part(statement: Tree) -> Tree:
+    """The order of a nested query is that of its last part."""
+    while statement.kind in ("subquery first", "with"):
+        statement = statement.children[-1]
+    return statement
 
 
 if __name__ == "__main__":

@@ -70,10 +70,19 @@ class Plan(NamedTuple):
     executor: str
     rows_read: int
     shards: int
+    spilled_bytes: int
+    uses_index: bool
 
 
 def total_of(node: dict[str, Any], name: str) -> int:
     return int(node.get(name, 0)) + sum(total_of(it, name) for it in node.get("Plans", []))
+
+
+def uses_index(node: dict[str, Any]) -> bool:
+    """Whether a scan has read an index other than the primary key."""
+    is_secondary = not node.get("Index Name", "_pkey").endswith("_pkey")
+    was_used = "used the index on 0" not in node.get("Index Use", "")
+    return (is_secondary and was_used) or any(map(uses_index, node.get("Plans", [])))
 
 
 def type_name(oid: int) -> str:
@@ -136,7 +145,10 @@ class Session:
             return None
         [explained] = json.loads(answer.rows[0][0] or b"")
         root = explained["Plan"]
-        return Plan(explained["Executor"], total_of(root, "Rows Read"), total_of(root, "Shards"))
+        rows, shards, spilled = (
+            total_of(root, name) for name in ("Rows Read", "Shards", "Spilled Bytes")
+        )
+        return Plan(explained["Executor"], rows, shards, spilled, uses_index(root))
 
     def send(self, data: bytes) -> PGresult:
         connection = self.connection.pgconn

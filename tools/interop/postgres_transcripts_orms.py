@@ -20,7 +20,7 @@ from postgres_transcripts import Transcript, output_of
 WRITTEN_TABLES = ["stock", "shops", "knex_migrations", "knex_migrations_lock"]
 # This is more than a transaction can buffer.
 LARGE_FRAME_ROWS = 110_000
-# Printed expressions can differ in redundant casts (docs/postgres-sql.md).
+# Printed expressions can differ in redundant casts (docs/sql.md).
 STRING_CAST = re.compile(r"::(text|character varying)(\[\])?")
 MODELS = orm.registry()
 Base: Any = MODELS.generate_base()

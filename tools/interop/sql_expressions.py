@@ -13,7 +13,7 @@ Scope = Sequence[Tree]
 
 CHOICE = re.compile(r"\[(.*?)\]")
 OPERAND = re.compile(r"\{([A-Za-z])\}")
-SQL_TYPES = {"integer": "bigint", "float": "double", "text": "varchar", "json": "varchar"}
+SQL_TYPES = {"integer": "bigint", "float": "double precision", "text": "varchar", "json": "varchar"}
 
 
 def literal(kind: str, value: str) -> Tree:
@@ -63,7 +63,9 @@ class Expressions:
         if self.chance(0.04):
             return Tree(kind, f"cast(null as {SQL_TYPES.get(kind, column_type)})", form="null")
         if kind == "float" and self.is_extreme and self.chance(0.1):
-            return Tree(kind, self.choose("cast('[NaN|inf|-inf]' as double)"), form="not finite")
+            return Tree(
+                kind, self.choose("cast('[NaN|inf|-inf]' as double precision)"), form="not finite"
+            )
         return literal(kind, tables.value(self.dice, column_type, self.is_extreme))
 
     def column(self, kind: str, scope: Scope) -> Tree:
@@ -146,9 +148,9 @@ class Expressions:
         return call
 
     def ordered_aggregate(self, kind: str, scope: Scope) -> Tree:
-        text = self.choose("[first|last]_value({0} order by {1}, {0})")
+        text = "(array_agg({0} order by {1}, {0}))[1]"
         if kind == "text":
-            text = self.choose(text, "string_agg({0}, ',' order by {1}, {0})")
+            text = self.dice.choice([text, "string_agg({0}, ',' order by {1}, {0})"])
         value = self.column(kind, scope)
         if value not in scope:
             return self.aggregate(kind, scope)

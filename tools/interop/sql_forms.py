@@ -7,8 +7,7 @@
     X any type, but comparable with the other X of the form
     R the type of the result                               L a type that converts to R
 
-A lowercase letter is a literal. A form that starts with `!` can fail on extreme values, or can
-turn them into a NaN with a sign bit, which Breccia orders before every number.
+A lowercase letter is a literal. A form that starts with `!` can fail on extreme values.
 """
 
 NUMBERS = ["integer", "decimal", "float"]
@@ -52,8 +51,7 @@ SCALARS = {
         f"({{M}} {COMPARE} '[2026-03-02|9999-12-31]')",
         f"({{T}} {COMPARE} '2026-03-02 08:00:00')",
         "({S} [|not ][like|ilike] '[%|a%|%b|_|a_b|%a%|a||%%|_%]')",
-        "[starts_with|ends_with|contains]({S}, {S})",
-        "cast({I} as boolean)",
+        "starts_with({S}, {S})",
     ],
     "integer": [
         *["!({I} [+|-|*] {I})"] * 4,
@@ -63,8 +61,6 @@ SCALARS = {
         "!abs({I})",
         "({I} & {I})",
         "!cast({N} as bigint)",
-        "try_cast({N} as [bigint|int])",
-        "cast({B} as bigint)",
         "({A} - {A})",
         f"extract({FIELD} from {{M}})",
         "[length|ascii]({S})",
@@ -79,7 +75,6 @@ SCALARS = {
         "![round|floor|ceil|trunc]({D})",
         "![round|round|trunc]({D}, [0|1|2|2|-1])",
         "!cast({E} as decimal([18,2|20,0|30,8]))",
-        "try_cast({E} as decimal(9,2))",
     ],
     "float": [
         *["!({F} [+|-|*] {N})", "!({N} [+|-|*] {F})"] * 2,
@@ -87,9 +82,8 @@ SCALARS = {
         "!({D} / nullif({E}, 0))",
         "!(- {F})",
         "[abs|floor|ceil|round|trunc]({F})",
-        "!round({F}, [1|2])",
         "sqrt(abs({F}))",
-        "cast({N} as double)",
+        "cast({N} as double precision)",
     ],
     "date": [
         "cast({M} as date)",
@@ -102,8 +96,8 @@ SCALARS = {
         "({A} + time '10:00:00')",
         "cast({M} as timestamp)",
         f"date_trunc('{UNIT}', {{M}})",
-        "date_bin(interval '1 day', {M})",
-        "date_bin(interval '15 minutes', {T})",
+        "date_bin(interval '1 day', {M}, timestamp '1970-01-01')",
+        "date_bin(interval '15 minutes', {T}, timestamp '1970-01-01')",
     ],
     "text": [
         "({S} || {S})",
@@ -118,20 +112,16 @@ SCALARS = {
         "cast([{I}|{B}|{A}] as varchar)",
     ],
 }
-# Both databases must reject these.
-MISTAKES = ["({M} [<|>=] [2027-01-01|{N}])"]
-
 AGGREGATES = {kind: ["[min|max]({R})"] for kind in TYPES}
 AGGREGATES["boolean"] += ["[bool_and|bool_or]({B})"]
 AGGREGATES["decimal"] += ["!sum([||distinct ]{D})"] * 2
 AGGREGATES["integer"] += ["count(*)", "count([|distinct ]{X})", "!sum([||distinct ]{I})"] * 2
 AGGREGATES["integer"] += ["[bit_and|bit_or|bit_xor]({I})"]
-# DuckDB rounds these at each step, so nothing in a query may depend on their last digits.
+# PostgreSQL rounds these at each step, so nothing in a query may depend on their last digits.
 AGGREGATES["statistic"] = [
     "sum([||distinct ]{F})",
     "avg([||distinct ]{N})",
     "avg({N})",
-    "median([{F}|{I}])",
     "[var_pop|var_samp|stddev_pop|stddev_samp]({N})",
     "[covar_pop|covar_samp|regr_avgx|regr_sxy]({N}, {N})",
 ]
@@ -148,7 +138,7 @@ MOMENT_FRAME = " range between interval '[1 day|1 month|12 hours]' preceding and
 # The results of these do.
 NUMBERINGS = ["row_number()", "ntile([1|3|20])"]
 NEIGHBORS = ["[lag|lead]({R}[|, 0|, 2|, -1|, 1, {r}|, 1, {R}])"]
-POSITIONS = ["[first_value|last_value]({R}[|| ignore nulls])", "nth_value({R}, [1|2|5])"]
+POSITIONS = ["[first_value|last_value]({R})", "nth_value({R}, [1|2|5])"]
 ROW_FRAMES = [
     " rows between [unbounded|3|1] preceding and [1 preceding|current row|2 following]",
     " rows between [current row|1 following] and [2|unbounded] following",

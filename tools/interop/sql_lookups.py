@@ -1,4 +1,4 @@
-"""Generates indexes, the queries that they or the short path can serve, and writes between them."""
+"""Generates indexes, the queries that they can serve, and writes between them."""
 
 from dataclasses import replace
 from random import Random

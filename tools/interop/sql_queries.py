@@ -57,8 +57,6 @@ class Queries(Expressions):
             choices = forms.SCALARS[kind] + forms.AGGREGATES[kind]
             value = self.instance(kind, choices, source.scope, 0)
             where = clause("where", self.choose(f" where {source.unique} [=|=|<] [0|1|2|3]"))
-        elif self.chance(0.02):
-            value = self.instance("mistake", forms.MISTAKES, source.scope, 0)
         elif self.chance(0.25):
             kind, value = "boolean", self.restrictions(self.key(source.scope))
         else:
@@ -82,10 +80,8 @@ class Queries(Expressions):
         left, right, shared = self.table(), self.table(), self.dice.choice(list(KINDS))
         form = self.choose(
             "select {0}, {1} from {2}{4}",
-            "select {0}, {1}, count(*) from {2}{4} group by [all|1, 2]",
+            "select {0}, {1}, count(*) from {2}{4} group by 1, 2",
             "select distinct on ({0}) {1}, x1.id from {2}{4} order by {0}, {5}, x1.id",
-            "select {1} from {2}{4} qualify [rank|row_number]() "
-            "over (partition by {0} order by {5}, x1.id) [=|<=] [1|2]",
             f"select SHARED, x1.id, x2.id from {{2}} {JOINS} {{3}} using (SHARED)",
             "select {0}, x2.id from {2}[,| cross join] {3} where {6}",
         )
@@ -284,9 +280,6 @@ class Queries(Expressions):
             text = self.choose("([|not ]exists ({}))")
             return Tree("boolean", text, (inner,), text)
         text = self.choose(*["({} [|not ]in ({}))"] * 3, f"({{}} {forms.COMPARE} [any|all] ({{}}))")
-        if inner.sql().startswith("(") and " a" in text:
-            # After `any` and `all`, Breccia's parser does not accept a second parenthesis.
-            inner = query_of({"": kind}, "", "select * from ({})", inner)
         return Tree("boolean", text, (value, inner), text)
 
     def scalar_subquery(self, kind: str, outer: Scope, depth: int) -> Tree:
@@ -324,6 +317,6 @@ class Queries(Expressions):
             *[f"select x1.id, {{0}} as u, {{1}} as v from {{2}} {JOINS} {{3}} on {on}"] * 2,
             f"select x1.id, {{0}} as u from {{2}} where [|not ]exists (select 1 from {{3}} where {on})",
             "select left(s, 6), v from (select s, {0} as v from {2} [intersect|except][| all] "
-            "select s, {0} as v from {2} where id % 9 > 0)",
+            "select s, {0} as v from {2} where id % 9 > 0) q",
         )
         return Tree("large", text, (one, other, left.tree, right.tree), text)

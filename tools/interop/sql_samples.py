@@ -1,9 +1,15 @@
-"""Checks that random samples are fair on a table whose shards differ in size."""
+"""Checks that random samples are fair on a table whose shards differ in size.
 
+The argument is the HTTP address of a node.
+"""
+
+import json
 import math
+import sys
 from collections.abc import Iterator
 
-from sql_engines import Breccia
+from postgres_session import Request, Result
+from rest_session import RestSession
 
 ROWS = 400
 # These rows are spread over all shards. The others share one partition.
@@ -22,20 +28,28 @@ DRAWS = 12
 DEVIATIONS_MAX = 7
 
 
-def biased_samples(breccia: Breccia) -> Iterator[str]:
+def biased_samples(breccia: RestSession) -> Iterator[str]:
     """Yields a description of each query whose samples are not plausible."""
     keys = [f"{at}/" if at < SPREAD_ROWS else f"large/{at}" for at in range(ROWS)]
-    breccia.load({"name": "skewed", "partition": "before:/"}, [(key, "v") for key in keys])
+    breccia.change("POST", "/v1/tables", json.dumps({"name": "skewed", "partition": "before:/"}))
+    lines = (json.dumps({"key": key, "value": "v"}) for key in keys)
+    breccia.change("POST", "/v1/tables/skewed/import", "\n".join(lines))
     expected = DRAWS * SAMPLE_ROWS * SPREAD_ROWS / ROWS
     for sql in QUERIES:
         drawn: list[str] = []
         for _ in range(DRAWS):
-            answer = breccia.answer(sql)
-            assert not isinstance(answer, str), (sql, answer)
-            drawn += [row[0] for row in answer.rows]
+            answer = breccia.answer(Request(sql))
+            assert isinstance(answer, Result), (sql, answer)
+            drawn += [(row[0] or b"").decode() for row in answer.rows]
         spread = sum(not key.startswith("large") for key in drawn)
         if spread > expected + DEVIATIONS_MAX * math.sqrt(expected):
             yield f"{sql}: drew {spread} rows of the small partitions, instead of about {expected}"
         elif len(set(drawn)) < DRAWS * SAMPLE_ROWS / 3:
             yield f"{sql}: drew only {len(set(drawn))} different rows"
     breccia.change("DELETE", "/v1/tables/skewed")
+
+
+if __name__ == "__main__":
+    if biases := list(biased_samples(RestSession(sys.argv[1]))):
+        sys.exit("\n".join(biases))
+    print(f"the samples of {len(QUERIES)} queries are fair")

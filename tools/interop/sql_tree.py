@@ -26,12 +26,6 @@ class Tree:
             return self.text.join(parts)
         return spell(self).format(*parts) if parts else spell(self)
 
-    def with_parameters(self) -> tuple[str, list[object]]:
-        """Returns the SQL with a typed parameter in place of each literal, and their values."""
-        used = list(dict.fromkeys(it for it in self.walk() if it.value is not None))
-        sql = self.sql(lambda it: f"${used.index(it) + 1}" if it in used else it.text)
-        return sql, [{"type": it.kind, "value": it.value} for it in used]
-
     def walk(self) -> Iterator["Tree"]:
         """Yields this part, and the parts below it that its text uses."""
         yield self

@@ -11,6 +11,7 @@ has_namespaces() { unshare --user --map-root-user --net --mount ip link set lo u
 has_chromium() { command -v "${CHROMIUM:-chromium}" chromium-browser google-chrome; }
 has_java() { command -v java && command -v javac; }
 has_dpkg() { command -v dpkg-shlibdeps && dpkg -s libc6; }
+has_postgres() { [ -n "${POSTGRES_BIN:-}" ] || command -v micromamba || [[ $(postgres --version) == *') 18'* ]]; }
 has_promtool() { tools/test/check-monitoring.sh install; }
 has_releases() { [ -n "${BRECCIA_RELEASED:-}" ]; }
 has_wasm() {
@@ -69,5 +70,6 @@ prepare_full_tier() {
 prepare_release_tier() {
   need chromium "Chromium. Install it, or set CHROMIUM to its path" chromium:chromium
   need java "a Java development kit, version 17 or later" default-jdk-headless:javac
+  need postgres "PostgreSQL 18. Install micromamba, or set POSTGRES_BIN to the directory of its programs"
   need dpkg "Debian's packaging tools. Install dpkg-dev on Debian or Ubuntu" dpkg-dev:dpkg-shlibdeps
 }
