@@ -2,7 +2,7 @@
 
 import json
 import os
-from datetime import date
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
 
@@ -21,6 +21,9 @@ def to_parameter(value: Any) -> object:
         return None
     if isinstance(value, Decimal):
         return format(value, "f")
+    # A column of type timestamp is in UTC, and ignores the offset of a string.
+    if isinstance(value, datetime) and value.tzinfo is not None:
+        return str(value.astimezone(UTC))
     if isinstance(value, (date, numpy.datetime64)):
         return str(value)
     if isinstance(value, numpy.generic) and value.dtype.kind in "biuf":
@@ -29,15 +32,15 @@ def to_parameter(value: Any) -> object:
 
 
 def read_sql(sql: str, *parameters: object) -> Any:
+    # Without a type, a decimal would have to be an integer next to an integer column.
+    values = [{"type": "decimal", "value": p} if isinstance(p, Decimal) else p for p in parameters]
     response = requests.post(
         f"http://{SERVER}/v1/sql",
         headers={
             "Content-Type": "application/json",
             "Accept": "application/vnd.apache.arrow.stream",
         },
-        data=json.dumps(
-            {"sql": sql, "parameters": parameters, "summary": True}, default=to_parameter
-        ),
+        data=json.dumps({"sql": sql, "parameters": values, "summary": True}, default=to_parameter),
     )
     if not response.ok:
         raise RuntimeError(response.json()["detail"])

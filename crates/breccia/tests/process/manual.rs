@@ -139,15 +139,12 @@ fn the_commands_of_the_manual_print_what_it_shows() {
         "docs/redis-differences.md",
         "docs/http.md",
         "docs/sql.md",
-        "docs/sql-types.md",
         "docs/sql-performance.md",
         "docs/sql-clients.md",
         "docs/statistics.md",
         "docs/functions.md",
         "docs/changes.md",
         "docs/replacement.md",
-        "docs/postgres.md",
-        "docs/postgres-sql.md",
         "docs/transactions.md",
     ];
     check(&pages, NODES);
@@ -176,21 +173,13 @@ fn a_wallet_is_run_released_again_and_restored_as_the_tutorial_says() {
 
 #[test]
 fn offers_are_indexed_and_paged_through_as_the_manual_says() {
-    check(&["docs/indexes.md"], "trap 'kill $(jobs -pr); wait' EXIT");
+    check(&["examples/clients/paging.md"], "trap 'kill $(jobs -pr); wait' EXIT");
 }
 
 #[test]
 fn typed_tables_are_loaded_changed_and_restored_as_the_manual_says() {
-    let pages = [
-        "docs/psql-tour.md",
-        "docs/typed-tables.md",
-        "docs/typed-rows.md",
-        "docs/sql-writes.md",
-        "docs/large-changes.md",
-        "docs/schema-changes.md",
-        "docs/sql-migrations.md",
-        "docs/unique.md",
-    ];
+    let pages =
+        ["docs/sql-tour.md", "docs/sql-tables.md", "docs/sql-writes.md", "docs/sql-migrations.md"];
     // By default, psql succeeds even if a statement of its script fails.
     let begin = "echo '\\set ON_ERROR_STOP on' > psqlrc; export PSQLRC=$PWD/psqlrc
         trap 'kill $(jobs -pr); wait' EXIT";

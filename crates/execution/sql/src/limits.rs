@@ -147,8 +147,9 @@ mod tests {
             format!("| concurrent queries computing their first rows | {queries_at_once}, "),
             format!(
                 "| {PLAN_OPERATORS_MAX} operators in {PLAN_DEPTH_MAX} levels; {PLAN_NODES_MAX} \
-                 columns and expressions; {PLAN_COPIES_MAX} operands"
+                 columns and expressions |"
             ),
+            format!("| {JOINS_MAX} joins, {JOINS_MAX} unions, {CONNECTIVES_MAX} `and` and `or` |"),
             format!("up to their deadlines, or for {} min", TURN_WAIT_MAX.as_secs() / 60),
             format!("| queued queries | 1,024, and {LARGE_QUERIES_WAITING_MAX} "),
             format!("30% of `--memory`, at least {} MiB |", SHARED_BYTES_MIN >> 20),
@@ -160,7 +161,7 @@ mod tests {
             ),
             format!("| memory per query and shard | {} MiB |", STAGE_MEMORY_BYTES >> 20),
             format!("| centroids of `approx_percentile_cont` | {CENTROIDS_MAX} |"),
-            format!("and similar functions | {} MiB |", FUNCTION_BYTES_MAX >> 20),
+            format!("for a batch of rows | {} MiB |", FUNCTION_BYTES_MAX >> 20),
         ] {
             assert!(page.contains(&row.replace(',', "")), "docs/limits.md lacks {row:?}");
         }

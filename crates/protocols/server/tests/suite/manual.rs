@@ -16,6 +16,7 @@ use breccia_types::version::VERSION_AHEAD_MAX;
 use breccia_types::wire::Reader;
 
 const ERRORS: &str = include_str!("../../../../base/types/testdata/errors-v1.hex");
+const LIMITS: &str = include_str!("../../../../../docs/limits.md");
 
 /// The first cells of the rows of all tables under these headings.
 fn rows(page: &str, headings: &[&str], cells: usize) -> BTreeSet<String> {
@@ -133,10 +134,9 @@ fn every_limit_is_the_one_of_the_code() {
         ("threads of each kind", grouped(all::THREADS_MAX)),
         ("clock skew between nodes", time(CLOCK_JUMP_MAX)),
     ];
-    let page = include_str!("../../../../../docs/limits.md");
     let headings = ["Rows and requests", "Redis protocol", "Functions", "Cluster"];
     let code = code.map(|(what, limit)| format!("| {what} | {limit}"));
-    assert_same(rows(page, &headings, 2), code);
+    assert_same(rows(LIMITS, &headings, 2), code);
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn the_limits_of_connections_and_memory_are_those_of_the_code() {
             size(memory::PROGRESS_BYTES),
         ),
     ];
-    let page = rows(include_str!("../../../../../docs/limits.md"), &["Connections and memory"], 2);
+    let page = rows(LIMITS, &["Connections and memory"], 2);
     assert_same(page, code.map(|(what, limit)| format!("| {what} | {limit}")));
 }
 
@@ -179,7 +179,6 @@ fn the_limits_of_postgres_connections_are_those_of_the_code() {
     );
     let code = [
         ("message with a statement or parameters", size(postgres::MESSAGE_BYTES_MAX)),
-        ("any other message, or one before signing in", size(postgres::SHORT_MESSAGE_BYTES_MAX)),
         ("result row", size(postgres::ROW_BYTES_MAX)),
         ("open portals and cursors", grouped(postgres::PORTALS_MAX)),
         ("changed settings", size(postgres::SETTINGS_BYTES_MAX)),
@@ -191,7 +190,6 @@ fn the_limits_of_postgres_connections_are_those_of_the_code() {
                 size(postgres::CONNECTION_BYTES_MAX)
             ),
         ),
-        ("memory that does not count against the node's pool", size(postgres::ALLOWANCE_BYTES)),
         (
             "threads per node for long statements, catalog queries and `pg_sleep`",
             grouped(postgres::WORKERS_MAX),
@@ -200,18 +198,9 @@ fn the_limits_of_postgres_connections_are_those_of_the_code() {
         (slow.as_str(), grouped(postgres::SLOW_WORKERS_MAX)),
         ("time to sign in", time(postgres::STARTUP_TIMEOUT)),
         ("time that a client may leave responses unread", time(postgres::UNREAD_TIMEOUT)),
-        ("time to read the last responses of a closing connection", time(postgres::CLOSE_TIMEOUT)),
-        (
-            "message, detail or hint of an error",
-            format!("{} characters", grouped(postgres::ERROR_FIELD_CHARS_MAX)),
-        ),
-        (
-            "statement text in `pg_prepared_statements` and `pg_cursors`",
-            format!("{} characters", grouped(postgres::EXCERPT_CHARS_MAX)),
-        ),
         ("time for a transaction to finish when its node stops", time(postgres::STOP_GRACE)),
     ];
-    let page = rows(include_str!("../../../../../docs/postgres-limits.md"), &["Connections"], 2);
+    let page = rows(LIMITS, &["PostgreSQL connections"], 2);
     assert_same(page, code.map(|(what, limit)| format!("| {what} | {limit}")));
 }
 
@@ -234,10 +223,10 @@ fn the_limits_of_writes_and_schemas_are_those_of_the_code() {
         schema::EXPONENT_DIGITS_MAX
     );
     let code = [
-        ("rows of an atomic statement", statement),
-        ("rows that one shard evaluates for it", bytes),
+        ("changes of an atomic statement or a SQL transaction", statement),
         ("whole rows and keys that the shards send for `returning`", size(RETURNED_BYTES_MAX)),
         ("returned rows as JSON", size(postgres::RETURNED_JSON_BYTES_MAX)),
+        ("statements in one request of REST or gRPC", grouped(postgres::CALL_STATEMENTS_MAX)),
         ("time to wait for the outcome of a canceled write", time(postgres::CANCEL_TIMEOUT)),
         ("columns of a table, including dropped ones", grouped(schema::COLUMNS_MAX.into())),
         ("columns of a primary key", grouped(schema::KEY_COLUMNS_MAX)),
@@ -248,8 +237,7 @@ fn the_limits_of_writes_and_schemas_are_those_of_the_code() {
         ("digits of a stored number", digits),
         ("all schemas as JSON", size(all::SCHEMAS_BYTES_MAX)),
     ];
-    let page =
-        rows(include_str!("../../../../../docs/postgres-limits.md"), &["Writes", "Schemas"], 2);
+    let page = rows(LIMITS, &["SQL writes", "Schemas"], 2);
     assert_same(page, code.map(|(what, limit)| format!("| {what} | {limit}")));
 }
 
