@@ -47,6 +47,8 @@ mod services;
 #[cfg(feature = "sql")]
 mod sql;
 #[cfg(feature = "sql")]
+mod sql_messages;
+#[cfg(feature = "sql")]
 mod statements;
 mod statistics;
 mod tables;
@@ -104,16 +106,15 @@ const MESSAGE_BYTES_MAX: usize = 2 << 10;
 pub(crate) fn router(app: &App) -> Router {
     let mut routes = Routes::builder();
     macro_rules! serve {
-        ($request_bytes_max:expr; $($module:ident::$server:ident),+ $(,)?) => {$(
+        ($($module:ident::$server:ident),+ $(,)?) => {$(
             routes.add_service(
                 breccia_api::v1::$module::$server::new(app.clone())
-                    .max_decoding_message_size($request_bytes_max)
+                    .max_decoding_message_size(HTTP_BODY_BYTES_MAX)
                     .max_encoding_message_size(HTTP_BODY_BYTES_MAX),
             );
         )+};
     }
     serve! {
-        HTTP_BODY_BYTES_MAX;
         key_value_server::KeyValueServer,
         tables_server::TablesServer, inferred_columns_server::InferredColumnsServer,
         import_server::ImportServer,
@@ -129,14 +130,11 @@ pub(crate) fn router(app: &App) -> Router {
         service_admin_server::ServiceAdminServer, service_calls_server::ServiceCallsServer,
     }
     #[cfg(feature = "functions")]
-    serve! { HTTP_BODY_BYTES_MAX; functions_server::FunctionsServer }
-    #[cfg(feature = "sql")]
-    serve! {
-        super::parameters::ENCODED_BYTES_MAX;
-        sql_server::SqlServer, parameterized_sql_server::ParameterizedSqlServer,
-    }
+    serve! { functions_server::FunctionsServer }
     routes.add_service(HealthServer::new(app.clone()));
     let generated = routes.routes().into_axum_router().reset_fallback();
+    #[cfg(feature = "sql")]
+    let generated = generated.merge(sql::router(app));
     generated.merge(multiplex::router(app)).merge(reflection::router(app))
 }
 

@@ -1,24 +1,39 @@
 //! The gRPC services `Sql` and `ParameterizedSql`.
 
+use axum::Router;
+use axum::middleware::map_request;
 use breccia_api::v1;
-use breccia_api::v1::parameterized_sql_server::ParameterizedSql;
-use breccia_api::v1::sql_server::Sql;
+use breccia_api::v1::parameterized_sql_server::{ParameterizedSql, ParameterizedSqlServer};
+use breccia_api::v1::sql_server::{Sql, SqlServer};
 use breccia_postgres::QueryOptions;
 use breccia_postgres_dialect::tree::Output;
 use breccia_postgres_values::Error;
 use breccia_sql::format::Format;
 use breccia_types::Right;
+use breccia_types::limits::HTTP_BODY_BYTES_MAX;
 use breccia_types::reduce::Progress;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use tonic::service::Routes;
 use tonic::{Request, Status, Streaming};
 
 use super::statements::{cancel_pass, execute, list_passes};
-use super::{CallRejection, Messages, metadata, shortened, wire};
+use super::{CallRejection, Messages, metadata, shortened, sql_messages, wire};
 use crate::http::app::App;
 use crate::http::deadline::Deadline;
 use crate::http::sql::{End, Event, Query, run};
 use crate::http::statements::StatementFailure;
 use crate::http::{consistency, parameters};
+
+pub(super) fn router(app: &App) -> Router {
+    let sql = SqlServer::new(app.clone())
+        .max_decoding_message_size(sql_messages::BYTES_MAX)
+        .max_encoding_message_size(HTTP_BODY_BYTES_MAX);
+    let parameterized = ParameterizedSqlServer::new(app.clone())
+        .max_decoding_message_size(sql_messages::BYTES_MAX)
+        .max_encoding_message_size(HTTP_BODY_BYTES_MAX);
+    let routes = Routes::new(sql).add_service(parameterized).into_axum_router();
+    routes.route_layer(map_request(sql_messages::limit)).reset_fallback()
+}
 
 impl Sql for App {
     type QueryStream = Messages<v1::QueryResponse>;
