@@ -22,6 +22,10 @@ use super::app::App;
 use super::deadline::Deadline;
 use super::{reduction, statements};
 
+/// A query that may be partial skips the row executor if it has less time than this. That executor
+/// waits half a second for a missing shard before the analytical engine starts again.
+const PARTIAL_ROWS_WITHIN_MIN: Duration = Duration::from_secs(2);
+
 /// A client's query.
 #[derive(Debug)]
 pub(crate) struct Query {
@@ -111,22 +115,20 @@ async fn start(app: App, query: Query, report: Report) -> Result<Events> {
 impl Reading {
     async fn start(app: &App, query: &Query, report: &Report) -> Result<Self> {
         let within = query.within();
-        let mut sql = app.sql.at(app.node.clone());
-        if query.deadline.time_left().is_none() {
-            sql = sql.without_deadline();
-        }
+        let sql = app.sql.at(app.node.clone());
         let context = RequestContext::current();
         let context =
             Instant::now().checked_add(within).map_or(context, |at| context.with_deadline(at));
         context.scope(sql.check_available()).await?;
         let mut database = statements::database(app);
-        database.observe(sql, within, report.clone());
+        database.observe(sql, within, query.deadline.time_left().is_some(), report.clone());
+        let is_analytical = query.options.allows_partial && within < PARTIAL_ROWS_WITHIN_MIN;
         let call = QueryCall {
             database: Arc::new(database),
             account: Account::new(app.node.request_memory(), 0),
             text: query.sql.clone(),
             arguments: query.arguments.clone(),
-            options: query.options,
+            options: QueryOptions { is_analytical, ..query.options },
             fixes_scales: query.format == Format::Arrow,
         };
         let mut result = context.scope(app.statements.standalone.query(call)).await?;

@@ -35,6 +35,8 @@ pub(crate) struct NodeDatabase {
     sql: Sql,
     /// How long the analytical engine may take to read a table, or each part of it.
     within: Duration,
+    /// When an API call's only query must end, if its client has set a deadline.
+    deadline: Option<Instant>,
     /// The report of an API call's only query.
     report: Option<Report>,
     statements: Statements,
@@ -59,6 +61,7 @@ impl NodeDatabase {
             // The connection enforces `statement_timeout` by dropping the query.
             sql: sql.at(node.clone()).without_deadline(),
             within: Asked::default().within,
+            deadline: None,
             report: None,
             statements: Statements::new(node.clone(), sql),
             transaction: Mutex::default(),
@@ -79,8 +82,16 @@ impl NodeDatabase {
     }
 
     /// Runs the only query of an API call in this engine, and keeps its statistics in `report`.
-    pub(crate) fn observe(&mut self, sql: Sql, within: Duration, report: Report) {
-        self.sql = sql;
+    /// If `has_deadline` is set, `within` starts now and limits the whole query.
+    pub(crate) fn observe(
+        &mut self,
+        sql: Sql,
+        within: Duration,
+        has_deadline: bool,
+        report: Report,
+    ) {
+        self.sql = if has_deadline { sql } else { sql.without_deadline() };
+        self.deadline = Instant::now().checked_add(within).filter(|_| has_deadline);
         self.within = within;
         self.report = Some(report);
     }
@@ -196,10 +207,12 @@ impl Database for NodeDatabase {
     }
 
     fn query(&self, translation: Translation, options: QueryOptions) -> Results {
+        // The row executor may have used some of the time.
+        let left = self.deadline.map(|at| at.saturating_duration_since(Instant::now()));
         let asked = Asked {
             misfits: Misfits::skipped_if(options.skips_unfit_rows),
             gaps: gaps(options),
-            within: self.within,
+            within: left.unwrap_or(self.within),
         };
         let mode = match options.mode {
             QueryMode::Rows => Mode::Rows,
