@@ -208,7 +208,8 @@ pub(super) fn check_count(parameters: usize, arguments: usize) -> Result<()> {
     if parameters == arguments {
         return Ok(());
     }
-    let message = format!("the statement has {parameters} parameters, not {arguments}");
+    let noun = if parameters == 1 { "parameter" } else { "parameters" };
+    let message = format!("the statement takes {parameters} {noun}, but got {arguments}");
     Err(Error::new(SqlState::UNDEFINED_PARAMETER, message))
 }
 

@@ -67,7 +67,8 @@ async fn queries_honor_snapshot_and_other_reads_reject_it() {
 
     let lookup = post(json!({ "sql": "select _key from t where _key = 'a0'" })).await;
     assert_eq!(lookup.ok()["rows"], json!([{ "_key": "a0" }]));
-    assert_eq!(lookup.headers.get("breccia-path"), None);
+    let plan = post(json!({ "sql": "explain select _key from t where _key = 'a0'" })).await;
+    assert!(plan.text().contains("Executor: analytical"), "{}", plan.text());
     let partial = post(json!({ "sql": COUNT, "allow_partial": true })).await;
     assert!(partial.problem(400, "invalid-argument").contains("partial result"));
     for path in ["/v1/tables/t/rows", "/v1/tables/t/rows/a0"] {

@@ -391,7 +391,7 @@ async fn a_query_gives_its_columns_then_rows_and_in_the_end_what_was_read() {
             Event::End(last) => end = Some(last),
         }
     }
-    assert_eq!(names, [("n".to_owned(), "Int64".to_owned())]);
+    assert_eq!(names, [("n".to_owned(), "bigint".to_owned())]);
     assert_eq!(rows, b"{\"n\":1}\n");
     let end = end.expect("an end");
     assert_eq!((end.rows, end.rows_read, end.skipped), (1, 1, 0));
@@ -402,7 +402,7 @@ async fn a_query_gives_its_columns_then_rows_and_in_the_end_what_was_read() {
     let events: Vec<_> = reply.into_inner().collect().await;
     let status = events.into_iter().find_map(Result::err).expect("there is no such column");
     assert_eq!(metadata(&status, "breccia-code"), Some("invalid-query"));
-    assert!(status.message().contains("(line 1, column 8)"), "{}", status.message());
+    assert!(status.message().contains("at character 8"), "{}", status.message());
 }
 
 #[tokio::test(flavor = "multi_thread")]

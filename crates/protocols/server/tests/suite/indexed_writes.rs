@@ -7,7 +7,7 @@ use breccia_testkit::redis::{Connection, Reply};
 use breccia_testkit::waiting::wait_until;
 use serde_json::{Value, json};
 
-use crate::support::{JSON, NDJSON, Running};
+use crate::support::{ANALYTICAL, JSON, NDJSON, Running};
 
 const ONE: &str = r#"{"n":1}"#;
 const TWO: &str = r#"{"n":2}"#;
@@ -67,7 +67,7 @@ async fn index_n(server: &Running, table: &str) {
     create_index(server, table, "n").await;
     let sql = format!(r#"explain select _key from "{table}" where n = 1"#);
     let plan = server.post("/v1/sql", &json!({ "sql": sql })).await;
-    assert!(plan.text().contains("uses the index n"), "{}", plan.text());
+    assert!(plan.text().contains("Index Scan using n on"), "{}", plan.text());
 }
 
 /// Starts a server with an indexed table `t`.
@@ -281,8 +281,8 @@ async fn zeros_nulls_fractions_and_long_texts_match_the_same_rows_as_in_a_scan()
         create_index(&server, "t", column).await;
     }
     for (scanned, sql) in expected {
-        let full = format!("{sql} /* no_short_path */");
-        assert_eq!(keys(&server, json!({ "sql": full })).await, scanned, "{sql}");
+        let analytical = format!("{ANALYTICAL} {sql}");
+        assert_eq!(keys(&server, json!({ "sql": analytical })).await, scanned, "{sql}");
         assert_eq!(keys(&server, json!({ "sql": sql })).await, scanned, "{sql}");
     }
 }

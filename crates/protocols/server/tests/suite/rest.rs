@@ -418,7 +418,7 @@ async fn a_query_is_answered_in_the_form_that_is_asked_for() {
     }
     let query = json!({ "sql": "select _key, _value from t order by _key limit 3" });
     let answer = server.post("/v1/sql", &query).await.ok();
-    assert_eq!(answer["columns"][1], json!({ "name": "_value", "type": "Utf8" }));
+    assert_eq!(answer["columns"][1], json!({ "name": "_value", "type": "text" }));
     assert_eq!(answer["rows"][2], json!({ "_key": "c", "_value": "x,y" }));
     let coverage = &answer["coverage"];
     assert_eq!((&coverage["rows"], &coverage["missing"]), (&json!(3), &json!([])));
@@ -457,7 +457,7 @@ async fn a_query_that_cannot_be_answered_is_a_problem_before_anything_is_sent() 
         ("select nothing from t", "nothing"),
         ("select 1 from none", "none"),
         ("drop table t", "DDL"),
-        ("select 1 / cast(_value as int) from t", "Divide by zero"),
+        ("select 1 / cast(_value as int) from t", "division by zero"),
     ] {
         let body = json!({ "sql": sql }).to_string();
         for accept in ["application/json", "application/x-ndjson", "text/csv"] {

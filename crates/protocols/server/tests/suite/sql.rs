@@ -1,17 +1,23 @@
 //! The parameters of SQL queries over REST, and the ways in which a streamed result ends.
 
+mod arrow;
+mod interfaces;
+mod missing_shards;
+
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Answer, JSON, Running, head};
+use crate::support::{ANALYTICAL, Answer, JSON, Running, head};
 
 const CSV: &str = "text/csv";
 const STREAMS: [&str; 3] = [CSV, "application/x-ndjson", "application/vnd.apache.arrow.stream"];
-/// Returns three rows of `$1` bytes, one at a time, and then fails.
-const LATE_ERROR: &str =
-    "with recursive r(n) as (select 3 union all select n - 1 from r where n > 0)
-                          select repeat('x', $1) as filler, 6 % n as rest from r";
+/// Returns rows of 200 bytes, and fails at row `$1`. Only the analytical engine, which streams its
+/// rows, has `median`.
+const LATE_ERROR: &str = "select repeat('x', 200) as filler, 6 % ($1 - i) as rest
+                          from (select median(1)) m, generate_series(1, $1) i";
+/// With this many rows, the result of [`LATE_ERROR`] is not held back.
+const MANY_ROWS: u32 = 20_000;
 
 /// Conditions, their parameters, and the keys that they match.
 const CONDITIONS: &str = r#"
@@ -26,7 +32,8 @@ const CONDITIONS: &str = r#"
     n = $1                        | [9007199254740993]                         | 3
     n = $1                        | ["9007199254740992"]                       | 2
     n > $1                        | [-9223372036854775808]                     | 1 2 3
-    n < $1                        | ["1.5"]                                    | 1
+    n < $1                        | [1.5]                                      | 1
+    n < $1::numeric               | ["1.5"]                                    | 1
     n between $2 and $1 and n = $1| [1, 0]                                     | 1
     price = $1                    | [12345678901234567890.12]                  | 3
     price = $1                    | ["12345678901234567890.13"]                |
@@ -38,6 +45,22 @@ const CONDITIONS: &str = r#"
     due < $1      | [{"type": "timestamp", "value": "2026-03-02T01:00:00Z"}]   | 1
     due in ($1)   | [{"type": "date", "value": ["9999-12-31", null]}]          | 2
     $1 is null or due = $1        | [{"type": "date", "value": null}]          | 1 2 3
+    $1 is null or due = $1        | [null]                                     | 1 2 3
+    $1 is null or due = $1        | ["2026-03-02"]                             | 1
+    $1 is null or n = $1          | ["1"]                                      | 1
+    $1 is null or n = $1          | [1]                                        | 1
+    due in ($1)                   | [["2026-03-02", "2026-03-03"]]             | 1
+    due = any($1)                 | [["9999-12-31"]]                           | 2
+    n in ($1)                     | [["1", "9007199254740993"]]                | 1 3
+    n in ($1)                     | [[1, "9007199254740992"]]                  | 1 2
+    n in ($1)                     | [[1.5, 1]]                                 | 1
+    n in ($1, $2)                 | [["1"], "9007199254740993"]                | 1 3
+    n not in ($1)                 | [["1"]]                                    | 2 3
+    n not in ($1)                 | [[1, null]]                                |
+    name in ($1)                  | [["NULL", "a,b", "\"", "Acme"]]            | 1
+    n in ($1)                     | [[]]                                       |
+    due not in ($1)               | [[]]                                       | 1 2 3
+    due = any($1)                 | [[]]                                       |
     _key in (?, ?)                | [["1", "9"], "3"]                          | 1 3
     _key in ($1)                  | [[]]                                       |
     name not in ($1)              | [[]]                                       | 1 2 3
@@ -47,12 +70,16 @@ const CONDITIONS: &str = r#"
 
 /// Queries, their parameters, and their results as lines of CSV.
 const RESULTS: &str = r#"
-    select ?, ?, ?                                       | ["007", "007", 1.50] | $1,$2,$3 007,007,1.5
+    select ? a, ? b, ? c                                 | ["007", "007", 1.50] | a,b,c 007,007,1.50
+    select ?, ?                                          | [1, true]  | ?column?,?column?_2 1,true
+    select $2 b                                          | [1, 2]               | b 2
+    select _key from t order by $1, _key desc            | ["n"]                | _key 3 2 1
     select _key from t order by 1 offset ? limit ?       | ["2", 1]             | _key 3
     select round(price * $1, $2::int) p from t where n = 1 | ["1.19", "2"]      | p 2.98
     select n % $1 r, count(*) c from t group by n % $1 order by 1 | [2]         | r,c 0,1 1,2
     select 1 - $1 a, -$1 b                               | ["-2"]               | a,b 3,2
     select count(*) c from members($1)                   | ["redis"]            | c 0
+    select _value from versions($1) order by _version    | ["v"]                | _value old new
 "#;
 
 /// Queries, their parameters, and a part of their error.
@@ -60,13 +87,19 @@ const INVALID_QUERIES: &str = r#"
     select $1                      | []             | takes 1 parameter, but got 0
     explain select ?, ?            | [1]            | takes 2 parameters, but got 1
     select '$1'                    | [1]            | takes 0 parameters, but got 1
-    select $2                      | [1, 2]         | does not use $1
+    select n from t where n = $1   | [1, 2]         | takes 1 parameter, but got 2
+    select n from t where n = $1   | ["1", "2"]     | takes 1 parameter, but got 2
+    select n from t where n = $1   | []             | takes 1 parameter, but got 0
+    select $2                      | [1]            | takes 2 parameters, but got 1
+    select n from t where n < $1   | ["1.5"]        | type bigint: "1.5" (parameter $1)
+    select n from t where n in (?) | [["x"]]        | type bigint: "x" (parameter $1)
+    select n from t where n = $1   | [[1]]          | bigint = integer[]
+    select 1 from t where _key = ? | [2]            | text = integer
     select $1, ?                   | [1, 2]         | both ? and $1
-    select $0                      | [1]            | $0 is not a placeholder
-    select :name                   | [1]            | :name is not a placeholder
-    select date $1                 | ["2026-01-01"] | cast($1 as TYPE)
-    select n from t order by $1    | ["n"]          | cannot choose a column for ORDER BY
-    select n from t group by $1    | [1]            | cannot choose a column for GROUP BY
+    select $0                      | [1]            | there is no parameter $0
+    select :name                   | [1]            | syntax error at or near ":"
+    select date $1                 | ["2026-01-01"] | syntax error at or near "$1"
+    select n from t group by $1    | [1]            | must appear in GROUP BY
 "#;
 
 fn cases(table: &str) -> impl Iterator<Item = [&str; 3]> {
@@ -117,6 +150,10 @@ fn last_line(answer: &Answer) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn parameters_keep_their_exact_values_wherever_a_literal_is_valid() {
     let server = start().await;
+    server.create("v", "versioned").await;
+    for value in ["old", "new"] {
+        server.put("/v1/tables/v/rows/a", value.as_bytes()).await.ok();
+    }
     let conditions = cases(CONDITIONS).map(|[condition, parameters, keys]| {
         let sql = format!("select _key from t where {condition} order by 1");
         [sql, parameters.to_owned(), format!("_key {keys}")]
@@ -134,23 +171,28 @@ async fn parameters_keep_their_exact_values_wherever_a_literal_is_valid() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn parameters_restrict_what_is_read_and_appear_in_the_plan() {
+async fn parameters_restrict_what_is_read() {
     let server = start().await;
     let query = json!({ "sql": "select n from t where _key = $1", "parameters": ["1"] });
     let coverage = &server.post("/v1/sql", &query).await.ok()["coverage"];
     assert_eq!((&coverage["rows"], &coverage["shards_asked"]), (&json!(1), &json!(1)));
-    for explain in ["explain", "explain analyze"] {
-        let sql = format!("{explain} select n from t where _key like ? offset ? limit ?");
-        let plan = csv(&server, &sql, r#"["ab%", 3, 7]"#).await;
-        let plan = plan.text();
-        assert!(plan.contains("prefix=ab") && plan.contains("skip=3, fetch=7"), "{plan}");
+    let sql = "select _key from t where _key like ? offset ? limit ?";
+    let query = json!({ "sql": sql, "parameters": ["2%", 0, 7] });
+    let result = server.post("/v1/sql", &query).await.ok();
+    assert_eq!(result["rows"], json!([{ "_key": "2" }]));
+    assert_eq!(result["coverage"]["rows"], 1);
+    for (explain, measured) in [("explain", ""), ("explain analyze", "rows=1 loops=1 read=1")] {
+        let plan = csv(&server, &format!("{explain} {sql}"), r#"["2%", 0, 7]"#).await;
+        let parts =
+            ["QUERY PLAN", "Index Cond: (_key ~~ $1)", "On Shards: filter, limit", measured];
+        assert!(parts.iter().all(|part| plan.text().contains(part)), "{}", plan.text());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_of_json_begins_with_its_columns_on_request() {
     let server = start().await;
-    let head = r#"{"columns":[{"name":"n","type":"Int64"}]}"#;
+    let head = r#"{"columns":[{"name":"n","type":"bigint"}]}"#;
     for (accept, condition, expected) in [
         (STREAMS[1], "_key = '1'", vec![head, r#"{"n":1}"#]),
         (STREAMS[1], "n + 1 = 2", vec![head, r#"{"n":1}"#]),
@@ -164,28 +206,75 @@ async fn a_stream_of_json_begins_with_its_columns_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_short_path_returns_the_same_response_in_every_format() {
+async fn both_executors_return_the_same_response_in_every_format() {
+    const LOOKUP: &str = "select * from t where _key = $1";
     let server = start().await;
+    let run = async |prefix: &str, accept, key| {
+        let query = async |rest: &str| {
+            let body = json!({ "sql": format!("{prefix} {rest} {LOOKUP}"), "parameters": [key] });
+            send(&server, accept, body).await
+        };
+        [query("").await, query(ANALYTICAL).await]
+    };
+    for (plan, executor) in run("explain", CSV, "2").await.iter().zip(["rows", "analytical"]) {
+        assert!(plan.text().contains(&format!("Executor: {executor}")), "{}", plan.text());
+    }
     for accept in STREAMS.into_iter().chain([JSON.1]) {
         for key in ["2", "3", "none"] {
-            let query = |comment: &str| {
-                let sql = format!("select * from t where _key = $1 {comment}");
-                send(&server, accept, json!({ "sql": sql, "parameters": [key] }))
-            };
-            let short = query("").await;
-            let full = query("/* no_short_path */").await;
-            assert_eq!(short.headers["breccia-path"], "short");
-            assert!(!full.headers.contains_key("breccia-path"));
-            for name in ["content-type", "breccia-coverage"] {
-                assert_eq!(short.headers.get(name), full.headers.get(name), "{accept} {key}");
-            }
-            let [short, full] = [short, full].map(|answer| {
+            let [rows, analytical] = run("", accept, key).await.map(|mut answer| {
+                assert_eq!(answer.status, 200, "{}", answer.text());
+                let mut coverage = match answer.headers.get("breccia-coverage") {
+                    Some(header) => serde_json::from_str(header).expect("JSON"),
+                    None => answer.json()["coverage"].take(),
+                };
+                // Each executor counts the bytes that it has read in its own way.
+                coverage["bytes"].take();
                 let body = answer.body.escape_ascii().to_string();
-                body.split("bytes_gathered").next().map(str::to_owned)
+                let body = body.split("coverage").next().map(str::to_owned);
+                (answer.headers.remove("content-type"), coverage, body)
             });
-            assert_eq!(short, full, "{accept} {key}");
+            assert_eq!(rows, analytical, "{accept} {key}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_json_value_with_line_breaks_stays_on_one_line() {
+    let server = Running::start().await;
+    let sql = "select $1::json as j from generate_series(1, 2)";
+    let query = json!({ "sql": sql, "parameters": ["{\"a\":\r\n[1,\n\"x\\ny\"]}\n"] });
+    let row = json!({ "j": { "a": [1, "x\ny"] } });
+    let stream = send(&server, STREAMS[1], &query).await;
+    let lines = stream.text().split_terminator(['\n', '\r']);
+    let rows = lines.map(|line| line.parse::<Value>().expect("JSON"));
+    assert_eq!(Value::from_iter(rows), json!([row, row]));
+    assert_eq!(server.post("/v1/sql", &query).await.ok()["rows"], json!([row, row]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_is_one_statement_that_changes_nothing() {
+    let server = start().await;
+    for (sql, state, expected) in [
+        ("delete from t", "25006", "/v1/statements"),
+        ("update t set n = 0", "25006", "read-only"),
+        ("insert into t (_key) values ('4')", "25006", "read-only"),
+        ("explain analyze delete from t", "25006", "read-only"),
+        ("truncate t", "25006", "read-only"),
+        ("drop table t", "25006", "read-only"),
+        ("begin", "25006", "PostgreSQL port"),
+        ("set timezone = utc", "25006", "PostgreSQL port"),
+        ("with d as (delete from t returning n) select * from d", "0A000", "DELETE"),
+        ("select 1 into u", "0A000", "SELECT INTO"),
+        ("select 1; select 2", "42601", "exactly one statement"),
+        ("select 1; delete from t", "42601", "exactly one statement"),
+        ("-- nothing", "42601", "exactly one statement"),
+    ] {
+        let response = csv(&server, sql, "[]").await;
+        assert!(response.problem(422, "invalid-query").contains(expected), "{}", response.text());
+        assert_eq!(response.json()["sqlstate"], state, "{sql}");
+    }
+    let left = csv(&server, "select count(*), min(n) from t;", "[]").await;
+    assert_eq!(left.text(), "count,min\n3,1\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -202,8 +291,8 @@ async fn wrong_parameters_are_rejected_with_the_reason() {
     let server = start().await;
     let long = json!(["x".repeat(200_000)]).to_string();
     assert_eq!(csv(&server, "select length($1) n", &long).await.text(), "n\n200000\n");
-    let too_long = ["select $1 = $1", long.as_str(), "counting each use"];
-    for [sql, parameters, expected] in cases(INVALID_QUERIES).chain([too_long]) {
+    assert_eq!(csv(&server, "select $1 = $1 as b", &long).await.text(), "b\ntrue\n");
+    for [sql, parameters, expected] in cases(INVALID_QUERIES) {
         let problem = csv(&server, sql, parameters).await.problem(422, "invalid-query");
         assert!(problem.contains(expected), "{sql}: {problem}");
     }
@@ -235,14 +324,14 @@ async fn skipped_rows_and_late_errors_are_reported_without_trailers() {
         };
         assert!(short(skipping).await.headers["breccia-coverage"].contains(r#""skipped":1"#));
         assert!(short(LATE_ERROR).await.problem(422, "invalid-query").contains("by zero"));
-        let long = |sql| {
+        let long = |sql, size| {
             let body = json!({
-                "sql": sql, "parameters": [600_000], "summary": true, "skip_unfit_rows": true
+                "sql": sql, "parameters": [size], "summary": true, "skip_unfit_rows": true
             });
             send(&server, accept, body)
         };
-        assert_eq!(last_line(&long(skipping).await)["coverage"]["skipped"], 1, "{accept}");
-        let failed = long(LATE_ERROR).await;
+        assert_eq!(last_line(&long(skipping, 600_000).await)["coverage"]["skipped"], 1, "{accept}");
+        let failed = long(LATE_ERROR, MANY_ROWS).await;
         assert_eq!(failed.status, 200, "{accept}");
         assert!(last_line(&failed)["error"]["detail"].to_string().contains("by zero"), "{accept}");
     }
@@ -251,7 +340,7 @@ async fn skipped_rows_and_late_errors_are_reported_without_trailers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_stream_without_a_summary_is_aborted_if_it_fails() {
     let server = Running::start().await;
-    let body = json!({ "sql": LATE_ERROR, "parameters": [600_000] }).to_string();
+    let body = json!({ "sql": LATE_ERROR, "parameters": [MANY_ROWS] }).to_string();
     for accept in STREAMS {
         let head = head("POST", "/v1/sql", &[JSON, ("accept", accept)]);
         let request = format!("{head}content-length: {}\r\n\r\n{body}", body.len());

@@ -30,7 +30,7 @@ async fn rest_returns_exact_rows_or_a_sqlstate() {
         (json!({ "sql": "update t set n = -1" }), 422, "23514"),
         (json!({ "sql": "delete from t; select 1" }), 422, "0A000"),
         (json!({ "sql": "delete from t where id = $1" }), 422, "42P02"),
-        (json!({ "sql": "delete from t where id in ($1)", "parameters": [[1]] }), 422, "42804"),
+        (json!({ "sql": "delete from t where id = $1", "parameters": [[1]] }), 422, "42804"),
         (json!({ "sql": "begin" }), 422, "0A000"),
         (insert, 409, "23505"),
     ] {
@@ -81,6 +81,26 @@ async fn the_client_repeats_cancels_and_lists_statements() -> anyhow::Result<()>
     assert_eq!(client.cancel_pass(pass.id).await?.state, "done");
     assert_eq!(server.get("/v1/passes").await.ok()["passes"][0]["rows_changed"], 2);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_takes_lists_and_declared_types() {
+    let server = Running::start().await;
+    let day = json!({ "type": "date", "value": "2026-03-01" });
+    for (sql, parameters, count) in [
+        ("create table t (id int primary key, due date)", json!([]), 0),
+        ("insert into t select i, $1 + i from generate_series(1, 9) i", json!([day]), 9),
+        ("delete from t where id in ($1)", json!([[]]), 0),
+        ("delete from t where id in ($1)", json!([[1, "2", 10]]), 2),
+        ("delete from t where id = any($1)", json!([[3]]), 1),
+        ("update t set due = null where due in (?)", json!([["2026-03-05", "2026-03-06"]]), 2),
+        ("delete from t where id not in ($1) and due is null", json!([[4]]), 1),
+    ] {
+        let result = server.post(PATH, &json!({ "sql": sql, "parameters": parameters })).await;
+        assert_eq!(result.ok()["count"], count, "{sql}");
+    }
+    let left = json!({ "sql": "select array_agg(id order by id) as ids from t" });
+    assert_eq!(server.post("/v1/sql", &left).await.ok()["rows"][0]["ids"], json!([4, 6, 7, 8, 9]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

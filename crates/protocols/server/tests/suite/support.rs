@@ -21,6 +21,9 @@ use crate::openapi;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 pub(crate) const JSON: (&str, &str) = ("content-type", "application/json");
 pub(crate) const NDJSON: (&str, &str) = ("content-type", "application/x-ndjson");
+/// Sends the query that follows to the analytical engine, because only that has `median`.
+#[cfg(feature = "sql")]
+pub(crate) const ANALYTICAL: &str = "with unused as (select median(1))";
 
 /// A server that runs until it is dropped.
 pub(crate) struct Running {
