@@ -8,6 +8,7 @@ mod tables;
 
 mod aggregates;
 mod arrays;
+mod batches;
 mod documents;
 mod errors;
 mod functions;

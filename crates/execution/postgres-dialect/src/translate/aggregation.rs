@@ -6,8 +6,9 @@ use std::sync::Arc;
 use breccia_postgres_values::{Accumulator, Body, Call, Error, Result, Type, Value, order};
 use serde::{Deserialize, Serialize};
 
+use super::fold::constant;
 use super::program::{Operation, Program};
-use crate::tree::{RoutineRef, SortKey};
+use crate::tree::{Expr, RoutineRef, SortKey};
 
 /// The memory of a stored row, besides its key and values.
 const ROW_OVERHEAD_BYTES: usize = 96;
@@ -75,6 +76,21 @@ impl Aggregation {
         } else {
             self.accumulator.push(&arguments(program, &row)?)
         }
+    }
+
+    /// Returns the argument of a plain `sum` of `numeric`, whose rows may be added in advance.
+    pub fn summand(&self) -> Option<&Expr> {
+        let [filter, argument] = self.program.definition.exprs.as_slice() else { return None };
+        let is_plain = call_of(&self.program).ok()?.routine.name == "sum"
+            && argument.ty == Type::NUMERIC
+            && constant(filter) == Some(&Value::Bool(true))
+            && !self.stores_rows;
+        is_plain.then_some(argument)
+    }
+
+    /// Adds the sum of some values of the [`summand`](Self::summand).
+    pub fn add(&mut self, sum: Value) -> Result<()> {
+        self.accumulator.push(&arguments(&self.program, &[sum])?)
     }
 
     fn store(&mut self, row: Vec<Value>) -> Result<()> {

@@ -192,6 +192,12 @@ impl Program {
         self.definition.is_volatile()
     }
 
+    /// The expression that the program returns, if that is all that it does. Its columns are
+    /// positions in [`Program::inputs`].
+    pub fn expression(&self) -> Option<&Expr> {
+        self.definition.exprs.first().filter(|_| self.definition.operation == Operation::Scalar)
+    }
+
     /// Runs a scalar program for one row. As its form requires, the result is null, a boolean, an
     /// integer, a float, text, bytes, or an array of bytes.
     pub fn call(&self, row: &[Value]) -> Result<Value> {

@@ -11,6 +11,7 @@ use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, Signature};
 
 use super::arrays;
+use super::batches::Batch;
 use super::errors::raised;
 use super::functions::{Function, ROWS_PER_CHECK, metered};
 use crate::limits::FUNCTION_BYTES_MAX;
@@ -80,6 +81,12 @@ fn row_count(columns: &[ArrayRef]) -> usize {
 
 impl Accumulator for Group {
     fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
+        let batch = Batch::new(columns, row_count(columns));
+        if let Some((batch, summand)) = batch.zip(self.aggregation.summand())
+            && let Some(sums) = batch.partial_sums(summand)
+        {
+            return sums.into_iter().try_for_each(|sum| self.aggregation.add(sum)).map_err(raised);
+        }
         let bytes_before = self.size();
         let mut inputs = Vec::new();
         metered(|| {

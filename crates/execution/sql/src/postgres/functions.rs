@@ -17,6 +17,7 @@ use datafusion::logical_expr::{
     Volatility, create_udf,
 };
 
+use super::batches::Batch;
 use super::errors::raised;
 use super::{arrays, documents};
 use crate::limits::FUNCTION_BYTES_MAX;
@@ -114,7 +115,13 @@ impl ScalarUDFImpl for Function {
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        metered(|| self.call_for_each_row(call))
+        let rows = call.number_rows;
+        let columns = call.args.into_iter().map(|argument| argument.into_array(rows));
+        let columns = columns.collect::<Result<Vec<ArrayRef>>>()?;
+        match self.call_for_batch(&columns, rows) {
+            Some(results) => Ok(ColumnarValue::Array(results)),
+            None => metered(|| self.call_for_each_row(&columns, rows)),
+        }
     }
 }
 
@@ -129,10 +136,13 @@ impl Function {
         }
     }
 
-    fn call_for_each_row(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let rows = call.number_rows;
-        let columns = call.args.into_iter().map(|argument| argument.into_array(rows));
-        let columns = columns.collect::<Result<Vec<ArrayRef>>>()?;
+    fn call_for_batch(&self, columns: &[ArrayRef], rows: usize) -> Option<ArrayRef> {
+        let is_supported = matches!(self.program.form(), Form::Bool | Form::Int | Form::Float);
+        let expr = self.program.expression().filter(|_| is_supported)?;
+        Batch::new(columns, rows)?.values(expr).filter(|it| *it.data_type() == self.result)
+    }
+
+    fn call_for_each_row(&self, columns: &[ArrayRef], rows: usize) -> Result<ColumnarValue> {
         let mut charge = scratch::charge(0)?;
         let mut inputs = Vec::new();
         let mut results = Vec::with_capacity(rows);
@@ -142,7 +152,7 @@ impl Function {
             if at % ROWS_PER_CHECK == 0 {
                 check_cancelled()?;
             }
-            arrays::read_row(&columns, self.program.inputs(), at, &mut inputs).map_err(raised)?;
+            arrays::read_row(columns, self.program.inputs(), at, &mut inputs).map_err(raised)?;
             let result = self.program.call(&inputs).map_err(raised)?;
             bytes += result.size_bytes();
             results.push(result);
