@@ -9,11 +9,11 @@ use breccia_postgres_values::{Modifier, Result, SqlState, Type, Value, meter};
 
 use super::asof::Asof;
 use super::ctes::CteEntry;
-use super::fail;
 use super::lifting::Lifting;
 use super::locking::Locking;
 use super::namespace::Range;
 use super::select::Target;
+use super::{UNTYPED_LIST, fail};
 use crate::syntax::ast::{self, Node, Position};
 use crate::syntax::too_complex;
 use crate::tree::{
@@ -213,7 +213,8 @@ impl<'a> Analyzer<'a> {
         let mut copy = expr.clone();
         // An earlier copy may have decided the parameter's type.
         if let ExprKind::Parameter(index) = expr.kind {
-            copy.ty = self.parameters.get(index).copied().unwrap_or(expr.ty);
+            let known = self.parameters.get(index).filter(|ty| **ty != UNTYPED_LIST);
+            copy.ty = known.copied().unwrap_or(expr.ty);
         }
         Ok(copy)
     }

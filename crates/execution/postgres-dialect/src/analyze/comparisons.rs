@@ -171,7 +171,8 @@ impl<'a> Analyzer<'a> {
     ) -> Result<Expr> {
         let (mut fixed, mut others): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| {
             let is_column = |part: &Expr| self.has_role(part, Role::Source);
-            left.len() == 1 && matches!(item.as_slice(), [only] if !only.contains(&is_column))
+            matches!((left.as_slice(), item.as_slice()), ([left], [only])
+                if !only.contains(&is_column) && !self.is_list_parameter(left, only))
         });
         let types: Vec<Type> =
             left.iter().chain(fixed.iter().flatten()).map(|expr| expr.ty).collect();

@@ -53,6 +53,10 @@ pub(super) fn for_name(name: &str) -> String {
         "count_if" => Some("count(*) FILTER (WHERE condition)"),
         "if" | "iff" => Some("CASE WHEN condition THEN a ELSE b END"),
         "ifnull" | "nvl" => Some("coalesce(a, b)"),
+        "from_unixtime" => Some("to_timestamp(seconds)"),
+        "make_array" => Some("ARRAY[a, b]"),
+        "range" => Some("generate_series(first, last)"),
+        "to_unixtime" => Some("extract(epoch FROM t)"),
         "==" => Some("a = b"),
         _ => None,
     };
@@ -85,6 +89,10 @@ pub(super) fn for_arguments(name: &str, types: &[Type]) -> &'static str {
     match (name, types) {
         ("#>" | "#>>", [Type::TEXT, _]) => {
             "Cast the text to jsonb, as in _value::jsonb #>> '{a,b}'."
+        }
+        ("sha256", [Type::TEXT]) => "Write encode(sha256(convert_to(x, 'UTF8')), 'hex').",
+        ("sum" | "avg", [Type::TEXT]) => {
+            "Cast the text to a number. In a monoid table, use _number."
         }
         ("trunc", [Type::FLOAT8, _]) => "Cast the first argument with ::numeric.",
         ("make_date" | "make_time" | "make_timestamp", _) if types.contains(&Type::INT8) => {

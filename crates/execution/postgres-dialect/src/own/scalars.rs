@@ -1,8 +1,10 @@
-//! Functions of numbers, text and arrays that analytical engines commonly have.
+//! Functions of numbers, dates, text and arrays that analytical engines commonly have.
 
 use std::collections::HashSet;
 
-use breccia_postgres_values::{Call, Pattern as P, Result, Routine, Type, Value, order};
+use breccia_postgres_values::{
+    Body, Call, Error, Pattern as P, Result, Routine, SqlState, Type, Value, order, routines,
+};
 
 const ARRAY: P = P::AnyCompatibleArray;
 
@@ -12,6 +14,10 @@ pub(super) const ROUTINES: &[Routine] = &[
         call.value(usize::from(call.float(0).is_ok_and(f64::is_nan))).cloned()
     })
     .accepting_nulls(),
+    // PostgreSQL adds only 32-bit integers to dates, but an `integer` column has 64 bits.
+    Routine::scalar("+", &[P::DATE, P::INT8], P::DATE, |call| shift_date("+", call, 1)),
+    Routine::scalar("+", &[P::INT8, P::DATE], P::DATE, |call| shift_date("+", call, 0)),
+    Routine::scalar("-", &[P::DATE, P::INT8], P::DATE, |call| shift_date("-", call, 1)),
     Routine::scalar("contains", &[P::TEXT; 2], P::BOOL, |call| {
         Ok(call.text(0)?.contains(call.text(1)?).into())
     }),
@@ -48,6 +54,19 @@ fn round(call: &Call<'_>) -> Result<Value> {
         _ => (number / unit).round() * unit,
     };
     Ok(if rounded.is_finite() { rounded } else { number }.into())
+}
+
+/// Calls PostgreSQL's operator, if the number of days at `position` has at most 32 bits.
+fn shift_date(operator: &str, call: &Call<'_>, position: usize) -> Result<Value> {
+    if i32::try_from(call.int(position)?).is_err() {
+        return Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, "date out of range"));
+    }
+    let wanted = if position == 0 { [P::INT4, P::DATE] } else { [P::DATE, P::INT4] };
+    let narrow = routines::named(operator).iter().find(|routine| routine.arguments == wanted);
+    match narrow.map(|routine| routine.body) {
+        Some(Body::Scalar(function)) => function(call),
+        _ => Err(Error::internal("an operator of dates is missing")),
+    }
 }
 
 /// The first element is 1, and the last is -1.

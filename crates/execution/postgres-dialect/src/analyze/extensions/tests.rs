@@ -79,6 +79,8 @@ fn an_array_parameter_of_in_stands_for_its_elements() {
         ("select a from t where a not in ($1)", (integers, "{1,null}"), ""),
         ("select a from t where b not in ($1::text[])", (None, "{}"), "1 2 3"),
         ("select a from t where a in ($1)", (Some(Type::UNKNOWN.array()), "{2}"), "2"),
+        ("select a from t where a in ($1, 3)", (Some(UNTYPED_LIST), "{2}"), "2 3"),
+        ("select a from t where a not in ($1, 1, 2)", (Some(UNTYPED_LIST), "{}"), "3"),
         // These have a meaning in PostgreSQL.
         ("select a from t where a in ($1)", (None, "2"), "2"),
         ("select a from t where array[a::bigint] in ($1)", (integers, "{2}"), "2"),
