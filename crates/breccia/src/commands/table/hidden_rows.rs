@@ -4,12 +4,14 @@
 
 use std::time::Duration;
 
-use breccia_client::{Code, Column, ColumnType};
+use breccia_client::{Code, Column, ColumnType, Error};
 use breccia_command::client::Server;
 use futures::TryStreamExt;
 use serde::de::IgnoredAny;
 
 const SAMPLE_ROWS: u32 = 100_000;
+/// A table can have more columns than the 1,664 that a query can return.
+const QUERY_COLUMNS_MAX: usize = 1_000;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The rows that are checked.
@@ -22,9 +24,14 @@ pub(crate) enum Extent {
 /// Prints a warning if queries on these columns fail, or a note if that cannot be checked.
 /// The caller has already changed the table, so a failure of the check is not an error.
 pub(crate) async fn warn(server: &Server, table: &str, columns: &[Column], extent: Extent) {
-    let Some(query) = query(table, columns, extent) else { return };
-    let rows = server.sql(query).deadline(CHECK_TIMEOUT).rows::<IgnoredAny>();
-    let Err(error) = rows.try_collect::<Vec<_>>().await else { return };
+    let check = async {
+        for query in queries(table, columns, extent) {
+            let rows = server.sql(query).deadline(CHECK_TIMEOUT).rows::<IgnoredAny>();
+            rows.try_collect::<Vec<_>>().await?;
+        }
+        Ok::<_, Error>(())
+    };
+    let Err(error) = check.await else { return };
     match error.code() {
         Some(Code::UnfitRow) => eprintln!("warning: queries fail on some rows of {table}: {error}"),
         // The node was built without SQL.
@@ -33,21 +40,22 @@ pub(crate) async fn warn(server: &Server, table: &str, columns: &[Column], exten
     }
 }
 
-/// Returns a query that reads the columns, or `None` if they accept any value.
-fn query(table: &str, columns: &[Column], extent: Extent) -> Option<String> {
-    let counts: Vec<_> = columns
-        .iter()
-        .filter(|column| column.column_type != ColumnType::Json)
-        .map(|column| format!("count({})", quoted(&column.name)))
-        .collect();
-    if counts.is_empty() {
-        return None;
-    }
-    let rows = match extent {
-        Extent::Sample => format!("(select * from {} limit {SAMPLE_ROWS})", quoted(table)),
-        Extent::AllRows => quoted(table),
+/// Returns queries that read the columns, except those that accept any value.
+fn queries(table: &str, columns: &[Column], extent: Extent) -> Vec<String> {
+    let typed = columns.iter().filter(|column| column.column_type != ColumnType::Json);
+    let names: Vec<_> = typed.map(|column| quoted(&column.name)).collect();
+    let table = quoted(table);
+    let query = |names: &[String]| {
+        let counts: Vec<_> = names.iter().map(|name| format!("count({name})")).collect();
+        let rows = match extent {
+            Extent::Sample => {
+                format!("(select {} from {table} limit {SAMPLE_ROWS})", names.join(", "))
+            }
+            Extent::AllRows => table.clone(),
+        };
+        format!("select {} from {rows}", counts.join(", "))
     };
-    Some(format!("select {} from {rows}", counts.join(", ")))
+    names.chunks(QUERY_COLUMNS_MAX).map(query).collect()
 }
 
 fn quoted(name: &str) -> String {
