@@ -172,5 +172,5 @@ fn queries_give_the_figures(node: &Node) {
     );
     let wrong = node.run(&["sql", "select nothing from flights"]);
     assert_eq!(wrong.code, 4, "{wrong:?}");
-    assert!(wrong.err.contains("column 8"), "{}", wrong.err);
+    assert!(wrong.err.contains("at character 8"), "{}", wrong.err);
 }

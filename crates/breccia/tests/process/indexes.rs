@@ -38,7 +38,11 @@ fn document(node: &Node, line: &str) -> Value {
 fn assert_indexed(node: &Node, table: &str) {
     let query = format!("select _key from {table} where b >= 7 and b < 8");
     assert_eq!(node.run(&["sql", "--format", "csv", &query]).ok(), "_key\n7\n");
-    let plan = node.run(&["sql", "--format", "csv", &format!("explain analyze {query}")]).ok();
+    let explain = format!("explain analyze {query}");
+    let plan = node.run(&["sql", "--format", "csv", &explain]).ok();
+    assert!(plan.contains("Index Scan") && plan.contains("read=1 shards=2"), "{plan}");
+    // A consistent query runs in the analytical engine.
+    let plan = node.run(&["sql", "--consistent", "--format", "csv", &explain]).ok();
     assert!(plan.contains("used the index on 2 of 2 shards"), "{plan}");
 }
 

@@ -112,6 +112,6 @@ fn the_setting_and_the_flag_for_consistent_queries_reach_the_engine() {
 
     assert!(node.run(&["sql", "--consistent", LOOKUP]).ok().contains("apple"));
     let explain = format!("explain {LOOKUP}");
-    assert!(node.run(&["sql", &explain]).ok().contains("short path"));
-    assert!(!node.run(&["sql", "--consistent", &explain]).ok().contains("short path"));
+    assert!(node.run(&["sql", &explain]).ok().contains("Executor: rows"));
+    assert!(node.run(&["sql", "--consistent", &explain]).ok().contains("Executor: analytical"));
 }

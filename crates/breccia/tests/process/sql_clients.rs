@@ -1,9 +1,7 @@
 //! SQL with parameters from the Rust client, the command line and pandas.
 
-use std::process::Command;
-
 use breccia_client::{Client, Code, Parameter};
-use breccia_testkit::process::{self, Cluster, Node};
+use breccia_testkit::process::{Cluster, Node};
 use futures::TryStreamExt;
 use serde_json::{Value, json};
 
@@ -63,37 +61,43 @@ fn the_command_line_writes_only_when_asked_to() {
 }
 
 #[test]
-fn sorting_a_counter_as_text_gets_a_note_in_every_interface() {
+fn a_sum_of_counters_as_text_is_rejected_with_the_column_to_use() {
     let (_folder, node) = Node::alone();
     node.run(&["table", "create", "n", "--monoid", "count"]).ok();
     node.run(&["merge", "n", "a", "9"]).ok();
-    for (query, has_note) in [
-        ("select _key from n order by _value desc", true),
-        ("select max(v) from (select _value v from n) q", true),
-        ("select rank() over (order by n._value) from n, redis", true),
-        ("select _key from n where _value > '10'", true),
-        ("select a._key from n a join n b on a._value >= b._value", true),
-        ("select _key from n where _value between 1 and 10", false),
-        ("select _value from n order by _value::bigint, _key", false),
-        ("select max(redis._value) from n, redis", false),
-    ] {
-        let said = node.run(&["sql", query, "--format", "json"]);
-        assert_eq!(said.err.contains("use _number"), has_note, "{said:?}");
-        let rest = |options: &[&str]| {
-            let mut curl = Command::new("curl");
-            curl.args(["--silent", "--fail", "--noproxy", "*"]).args(options);
-            curl.args(["--json", &json!({ "sql": query }).to_string()]);
-            process::run(curl.arg(format!("http://{}/v1/sql", node.http)), b"").ok()
-        };
-        for document in [said.ok(), rest(&[])] {
-            let document: Value = serde_json::from_str(&document).expect("JSON");
-            assert_eq!(document["notes"][0].is_string(), has_note, "{query}: {document}");
-        }
-        let stream = rest(&["--include", "--header", "accept: text/csv"]);
-        assert_eq!(stream.contains(r#"breccia-notes: ["_value is"#), has_note, "{stream}");
-    }
-    let said = node.run(&["sql", "select sum(_value) from n"]);
+    let sum =
+        |column| node.run(&["sql", "--format", "csv", &format!("select sum({column}) from n")]);
+    let said = sum("_value");
     assert!(said.code != 0 && said.err.contains("use _number"), "{said:?}");
+    assert_eq!(sum("_number").ok(), "sum\n9\n");
+}
+
+#[test]
+fn the_command_line_runs_a_statement_of_several_megabytes() {
+    let (_folder, node) = Node::alone();
+    let text = "x".repeat(1_000);
+    let rows = Vec::from_iter((0..5_000).map(|id| format!("({id}, '{text}')"))).join(", ");
+    node.run(&["sql", "--write", "create table t (id int primary key, s text)"]).ok();
+    let insert = format!("insert into t values {rows}");
+    assert_eq!(node.run_with(&["sql", "--write"], insert.as_bytes()).ok(), "INSERT 0 5000\n");
+    let query = format!("select count(*), sum(length(s)) from (values {rows}) v(id, s)");
+    let result = node.run_with(&["sql", "--format", "csv"], query.as_bytes()).ok();
+    assert_eq!(result, "count,sum\n5000,5000000\n");
+}
+
+#[test]
+fn a_declaration_of_more_columns_than_a_query_returns_warns_of_rows_that_do_not_fit() {
+    let (_folder, node) = Node::alone();
+    node.run(&["table", "create", "t"]).ok();
+    node.run(&["put", "t", "a", r#"{"c1700":"text"}"#]).ok();
+    let columns = Vec::from_iter((1..=1_700).map(|number| format!("--column=c{number}:integer")));
+    let mut alter = vec!["table", "alter", "t"];
+    alter.extend(columns.iter().map(String::as_str));
+    let said = node.run(&alter);
+    assert!(
+        said.err.contains("queries fail on some rows") && said.err.contains("c1700"),
+        "{said:?}"
+    );
 }
 
 #[test]

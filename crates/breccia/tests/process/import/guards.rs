@@ -280,8 +280,10 @@ fn a_previous_copy_can_be_queried_and_measured_through_every_node_but_not_writte
     assert_eq!(stats["tables"][0]["total"]["rows"], 102);
     assert_fails(&run(first, "put t:previous k v"), 4, &["SQL can query it"]);
     run(first, "table rollback t").ok();
-    assert_fails(&first.run(&["sql", rise]), 4, &["has no previous copy"]);
-    assert_fails(&first.run(&["sql", r#"select * from "t:next""#]), 4, &["has no staged copy"]);
+    let missing = [r#"relation "t:previous" does not exist"#, "is rolled back already"];
+    assert_fails(&first.run(&["sql", rise]), 4, &missing);
+    let staged = first.run(&["sql", r#"select * from "t:next""#]);
+    assert_fails(&staged, 4, &[r#"relation "t:next" does not exist"#]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,7 +35,7 @@ fn an_import_takes_keys_defaults_and_identities_from_the_schema() {
     }
     import("ndjson", "{\"n\":3,\"s\":null}\n").ok();
     assert!(format!("{:?}", import("csv", "id,other\n1,1\n")).contains("42703"));
-    let expected = "id,n,s,tags\n5,2,new,[3]\n7,1,new,\"[1,2]\"\n8,3,,\n";
+    let expected = "id,n,s,tags\n5,2,new,{3}\n7,1,new,\"{1,2}\"\n8,3,,\n";
     assert_eq!(select(&node, "select * from t order by id"), expected);
     assert!(node.run(&["get", "t", "7"]).ok().contains("new"));
     assert_eq!(describe(), described);

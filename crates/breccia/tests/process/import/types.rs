@@ -22,8 +22,9 @@ fn iso_dates_are_dates_in_a_new_table_and_stay_text_where_they_were_text() {
     assert_eq!(sql(&node, "select max(day) - min(day) from t"), "1");
     assert_eq!(
         sql(&node, "select day + interval '1' day from t order by 1"),
-        "2024-02-01 2024-02-02"
+        "2024-02-01T00:00:00 2024-02-02T00:00:00"
     );
+    assert_eq!(sql(&node, "select day + 1 from t order by 1"), "2024-02-01 2024-02-02");
 
     node.run(&["table", "create", "old", "--column", "day:text"]).ok();
     import(&node, "old", days, &KEY).ok();
@@ -68,7 +69,7 @@ fn dates_in_other_forms_stay_text_with_advice_that_works() {
     let [day, either] = notes[..] else { panic!("{said:?}") };
     assert!(day.contains("column day") && day.ends_with("format ymd"), "{day}");
     assert!(either.ends_with("format dmy or mdy"), "{either}");
-    assert_eq!(sql(&node, "select min(to_date(day, '%Y.%m.%d')) from t"), "2026-01-15");
+    assert_eq!(sql(&node, "select min(to_date(day, 'YYYY.MM.DD')) from t"), "2026-01-15");
     import(&node, "u", text, &["--key", "{id}", "--date-format", "ymd"]).ok();
     assert_eq!(types_of(&node, "u")[1..], ["date", "text", "text"]);
 }

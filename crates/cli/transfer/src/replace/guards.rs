@@ -44,7 +44,7 @@ impl Guards {
     /// Rejects a check that cannot depend on the new rows, because it would pass for any load.
     pub fn validate(&self, table: &str) -> Result<(), Failure> {
         let staged = staged_name(table);
-        let quoted = ['"', '\'', '`'].map(|quote| format!("{quote}{staged}{quote}"));
+        let quoted = ['"', '\''].map(|quote| format!("{quote}{staged}{quote}"));
         match self.checks.iter().find(|query| !quoted.iter().any(|name| query.contains(name))) {
             Some(query) => Err(Failure::usage(format!(
                 "the check `{query}` does not read the new rows; select from \"{staged}\", with \

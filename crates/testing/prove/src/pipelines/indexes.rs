@@ -30,8 +30,10 @@ const ROWS: usize = 900;
 /// The number of tags of each owner.
 const TAGS: u32 = 300;
 const PAGE_ROWS: usize = 40;
-/// One in this many lookups avoids the short path.
-const FULL_PATH_EVERY: u32 = 10;
+/// One in this many lookups runs in the analytical engine.
+const ANALYTICAL_EVERY: u32 = 10;
+/// Sends the query that follows to the analytical engine, because only that has `median`.
+const ANALYTICAL: &str = "with unused as (select median(1))";
 const REBUILD_PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// A row. Rows sort as the queries do.
@@ -55,7 +57,7 @@ struct Lookup {
     column: &'static str,
     tags: Range<u32>,
     limit: usize,
-    avoids_short_path: bool,
+    is_analytical: bool,
 }
 
 struct Owner {
@@ -156,7 +158,7 @@ impl Owner {
         ensure!(checked > 0 || !shared.uses_sql, "no lookup by an indexed column succeeded");
         for column in [KEPT, REBUILT] {
             let limit = ROWS + self.model.doubtful.len() + 1;
-            let lookup = Lookup { column, tags: self.tags.clone(), limit, avoids_short_path: true };
+            let lookup = Lookup { column, tags: self.tags.clone(), limit, is_analytical: true };
             let found = retry(shared.patience, || self.read_index(&lookup)).await?;
             self.model.check(&lookup, &found)?;
         }
@@ -193,7 +195,7 @@ impl Owner {
             column: if self.random.random() { KEPT } else { REBUILT },
             tags: tag..end,
             limit: PAGE_ROWS,
-            avoids_short_path: self.random.random_ratio(1, FULL_PATH_EVERY),
+            is_analytical: self.random.random_ratio(1, ANALYTICAL_EVERY),
         }
     }
 
@@ -224,9 +226,9 @@ impl Lookup {
     /// Runs the query with `prefix` before its text.
     async fn send(&self, client: &Client, prefix: &str) -> Result<Vec<Value>, Error> {
         let Self { column, limit, .. } = self;
-        let hint = if self.avoids_short_path { "/* no_short_path */" } else { "" };
+        let engine = if self.is_analytical { ANALYTICAL } else { "" };
         let sql = format!(
-            "{prefix} select {hint} _key, {KEPT} from {TABLE} \
+            "{prefix} {engine} select _key, {KEPT} from {TABLE} \
              where {column} >= $1 and {column} < $2 order by {column}, _key limit {limit}"
         );
         let query = client.sql(sql).bind(self.tags.start).bind(self.tags.end);
@@ -283,7 +285,7 @@ mod tests {
     fn a_missing_a_stale_a_deleted_and_a_repeated_row_are_reported() {
         let tags = [("a", 1), ("b", 2), ("c", 3)].map(|(key, tag)| (key.to_owned(), tag));
         let model = Model { tags: tags.into(), doubtful: ["doubtful".to_owned()].into() };
-        let lookup = Lookup { column: KEPT, tags: 1..9, limit: 2, avoids_short_path: false };
+        let lookup = Lookup { column: KEPT, tags: 1..9, limit: 2, is_analytical: false };
         for (rows, is_right) in [
             (&[("a", 1), ("b", 2)][..], true),
             (&[("a", 1), ("doubtful", 1)], true),

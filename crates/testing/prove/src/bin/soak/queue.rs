@@ -105,9 +105,17 @@ impl Queue {
 
     /// Checks that every shard uses the index, because a scan of so few rows would also be fast.
     async fn check_plan(&self) -> Result<()> {
-        let rows = self.client.sql(format!("explain analyze {}", self.query())).rows::<Value>();
-        let plan = Value::Array(rows.try_collect().await?).to_string();
-        let is_used = plan.contains("used the index on") && !plan.contains("scanned because");
+        let explain = self.client.sql(format!("explain analyze {}", self.query()));
+        let plan = Value::Array(explain.rows().try_collect().await?).to_string();
+        let measured = |name| {
+            let (_, rest) = plan.split_once(name)?;
+            rest.split([' ', ')']).next()?.parse::<u64>().ok()
+        };
+        let is_bounded = measured("read=")
+            .zip(measured("shards="))
+            .is_some_and(|(read, shards)| read <= shards * NEXT);
+        let is_used =
+            plan.contains("Index Scan") && is_bounded && !plan.contains("scanned because");
         ensure!(is_used, "not every shard uses the index: {plan}");
         Ok(())
     }
