@@ -101,8 +101,7 @@ impl Size {
         self.nodes += 1;
         self.copies = self.copies.saturating_add(copies);
         let doubled_operands = match expr {
-            Expr::Between(_) => 1,
-            Expr::ScalarFunction(call) if matches!(call.name(), "coalesce" | "nvl") => {
+            Expr::ScalarFunction(call) if call.name() == "coalesce" => {
                 call.args.len().saturating_sub(1)
             }
             _ => 0,

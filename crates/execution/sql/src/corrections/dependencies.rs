@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{FunctionalDependencies, Result};
-use datafusion::logical_expr::{Distinct, LogicalPlan, MaterializedCtePlan};
+use datafusion::logical_expr::{LogicalPlan, MaterializedCtePlan};
 use datafusion::optimizer::replace_distinct_aggregate::ReplaceDistinctWithAggregate;
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
@@ -73,8 +73,6 @@ fn discard(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     plan.transform_up_with_subqueries(|mut node| {
         let schema = match &mut node {
             LogicalPlan::Aggregate(it) => &mut it.schema,
-            LogicalPlan::AsOfJoin(it) => &mut it.schema,
-            LogicalPlan::Distinct(Distinct::On(it)) => &mut it.schema,
             LogicalPlan::Join(it) => &mut it.schema,
             LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(it)) => &mut it.schema,
             LogicalPlan::Projection(it) => &mut it.schema,

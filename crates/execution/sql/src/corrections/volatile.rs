@@ -1,8 +1,8 @@
 //! Calls `random()` and `uuid()` once for each row of the clause that contains them.
 //!
-//! DataFusion 56 evaluates a sort key again at each merge, evaluates the operand of `BETWEEN`
-//! twice, and moves a condition without columns below joins and aggregations. It does none of this
-//! to the columns of a projection, so volatile values become such columns.
+//! DataFusion 56 evaluates a sort key again at each merge, and moves a condition without columns
+//! below joins and aggregations. It does neither to the columns of a projection, so volatile values
+//! become such columns.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use datafusion::common::{JoinType, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{
-    BinaryExpr, Distinct, Expr, Filter, LogicalPlan, Operator, Projection, ident,
+    BinaryExpr, Expr, Filter, LogicalPlan, Operator, Projection, ident,
 };
 use datafusion::optimizer::AnalyzerRule;
 
@@ -64,9 +64,6 @@ fn contains(node: &LogicalPlan, is_wanted: fn(&Expr) -> bool) -> Result<bool> {
 fn sort_keys(node: &LogicalPlan) -> Result<Vec<Expr>> {
     let mut keys = match node {
         LogicalPlan::Sort(_) => node.expressions(),
-        LogicalPlan::Distinct(Distinct::On(distinct)) => {
-            distinct.sort_expr.iter().flatten().map(|key| key.expr.clone()).collect()
-        }
         _ => Vec::new(),
     };
     let mut collect = |expr: &Expr| {
@@ -88,17 +85,11 @@ fn sort_keys(node: &LogicalPlan) -> Result<Vec<Expr>> {
 
 /// Precomputes the volatile calls in the conditions of an operator.
 fn conditions(node: LogicalPlan, names: &AliasGenerator) -> Result<LogicalPlan> {
-    let is_between = |expr: &Expr| matches!(expr, Expr::Between(it) if it.expr.is_volatile());
     let (input, predicate) = match node {
         LogicalPlan::Filter(filter) => (Arc::unwrap_or_clone(filter.input), Some(filter.predicate)),
         LogicalPlan::Join(mut join) if join.join_type == JoinType::Inner => {
             let predicate = join.filter.take();
             (LogicalPlan::Join(join), predicate)
-        }
-        LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) | LogicalPlan::Window(_)
-            if contains(&node, is_between)? =>
-        {
-            return precompute(node, &Values::Calls, names);
         }
         _ => return Ok(node),
     };
@@ -135,10 +126,6 @@ fn precompute(node: LogicalPlan, values: &Values, names: &AliasGenerator) -> Res
     let mut computed: Vec<(Expr, String)> = Vec::new();
     let mut replace = |expr: Expr| {
         let shared = match values {
-            // A lambda draws a value for each item.
-            _ if matches!(expr, Expr::Lambda(_)) => {
-                return Ok(Transformed::new(expr, false, TreeNodeRecursion::Jump));
-            }
             Values::Keys(keys) if keys.contains(&expr) => {
                 computed.iter().find(|(key, _)| *key == expr).map(|(_, name)| name.clone())
             }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use breccia_types::wire::{Reader, Writer};
 use datafusion::arrow::array::{ArrayData, make_array};
 use datafusion::arrow::buffer::{BooleanBuffer, Buffer, NullBuffer};
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef, IntervalUnit, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
 use datafusion::common::ScalarValue;
 
 use super::{Result, inexpressible, invalid};
@@ -23,55 +23,29 @@ use super::{Result, inexpressible, invalid};
 const NESTING_MAX: usize = 64;
 
 /// The types without fields. The tag of each is its position.
-static PLAIN: [DataType; 32] = [
+static PLAIN: [DataType; 13] = [
     DataType::Null,
     DataType::Boolean,
-    DataType::Int8,
-    DataType::Int16,
     DataType::Int32,
     DataType::Int64,
     DataType::UInt8,
     DataType::UInt16,
     DataType::UInt32,
     DataType::UInt64,
-    DataType::Float16,
-    DataType::Float32,
     DataType::Float64,
     DataType::Utf8,
-    DataType::LargeUtf8,
     DataType::Utf8View,
     DataType::Binary,
-    DataType::LargeBinary,
-    DataType::BinaryView,
     DataType::Date32,
-    DataType::Date64,
-    DataType::Time32(TimeUnit::Second),
-    DataType::Time32(TimeUnit::Millisecond),
-    DataType::Time64(TimeUnit::Microsecond),
-    DataType::Time64(TimeUnit::Nanosecond),
-    DataType::Duration(TimeUnit::Second),
-    DataType::Duration(TimeUnit::Millisecond),
-    DataType::Duration(TimeUnit::Microsecond),
-    DataType::Duration(TimeUnit::Nanosecond),
-    DataType::Interval(IntervalUnit::YearMonth),
-    DataType::Interval(IntervalUnit::DayTime),
-    DataType::Interval(IntervalUnit::MonthDayNano),
 ];
 const UNITS: [TimeUnit; 4] =
     [TimeUnit::Second, TimeUnit::Millisecond, TimeUnit::Microsecond, TimeUnit::Nanosecond];
 
 const TIMESTAMP: u8 = 64;
-const DECIMAL_32: u8 = 65;
-const DECIMAL_64: u8 = 66;
-const DECIMAL_128: u8 = 67;
-const DECIMAL_256: u8 = 68;
-const FIXED_BINARY: u8 = 69;
-const LIST: u8 = 70;
-const LARGE_LIST: u8 = 71;
-const FIXED_LIST: u8 = 72;
-const STRUCT: u8 = 73;
-const MAP: u8 = 74;
-const DICTIONARY: u8 = 75;
+const DECIMAL_128: u8 = 65;
+const DECIMAL_256: u8 = 66;
+const LIST: u8 = 67;
+const STRUCT: u8 = 68;
 
 pub(super) fn put_field(to: &mut Writer<'_>, field: &Field) -> Result<()> {
     put_nested_field(to, field, 0)
@@ -110,41 +84,16 @@ fn put_type(to: &mut Writer<'_>, data_type: &DataType, depth: usize) -> Result<(
             to.put_count(UNITS.iter().take_while(|known| *known != unit).count());
             to.put_option(zone.as_deref().map(str::as_bytes), Writer::put_bytes);
         }
-        DataType::Decimal32(digits, scale) => put_decimal(to, DECIMAL_32, *digits, *scale),
-        DataType::Decimal64(digits, scale) => put_decimal(to, DECIMAL_64, *digits, *scale),
         DataType::Decimal128(digits, scale) => put_decimal(to, DECIMAL_128, *digits, *scale),
         DataType::Decimal256(digits, scale) => put_decimal(to, DECIMAL_256, *digits, *scale),
-        DataType::FixedSizeBinary(size) => {
-            to.put_u8(FIXED_BINARY);
-            to.put_varint(size.cast_unsigned().into());
-        }
         DataType::List(item) => {
             to.put_u8(LIST);
             put_nested_field(to, item, depth)?;
-        }
-        DataType::LargeList(item) => {
-            to.put_u8(LARGE_LIST);
-            put_nested_field(to, item, depth)?;
-        }
-        DataType::FixedSizeList(item, size) => {
-            to.put_u8(FIXED_LIST);
-            put_nested_field(to, item, depth)?;
-            to.put_varint(size.cast_unsigned().into());
         }
         DataType::Struct(fields) => {
             to.put_u8(STRUCT);
             to.put_count(fields.len());
             fields.iter().try_for_each(|field| put_nested_field(to, field, depth))?;
-        }
-        DataType::Map(entry, is_sorted) => {
-            to.put_u8(MAP);
-            put_nested_field(to, entry, depth)?;
-            to.put_bool(*is_sorted);
-        }
-        DataType::Dictionary(key, value) => {
-            to.put_u8(DICTIONARY);
-            put_type(to, key, depth + 1)?;
-            put_type(to, value, depth + 1)?;
         }
         other => {
             let tag = PLAIN.iter().position(|known| known == other);
@@ -167,25 +116,12 @@ fn take_type(from: &mut Reader, depth: usize) -> Result<DataType> {
             let unit = UNITS.get(from.take_number::<usize>()?).ok_or(invalid("unit of time"))?;
             DataType::Timestamp(*unit, from.take_option(Reader::take_text)?.map(Arc::from))
         }
-        DECIMAL_32 => DataType::Decimal32(from.take_u8()?, from.take_u8()?.cast_signed()),
-        DECIMAL_64 => DataType::Decimal64(from.take_u8()?, from.take_u8()?.cast_signed()),
         DECIMAL_128 => DataType::Decimal128(from.take_u8()?, from.take_u8()?.cast_signed()),
         DECIMAL_256 => DataType::Decimal256(from.take_u8()?, from.take_u8()?.cast_signed()),
-        FIXED_BINARY => DataType::FixedSizeBinary(from.take_number()?),
         LIST => DataType::List(take_nested_field(from, depth)?),
-        LARGE_LIST => DataType::LargeList(take_nested_field(from, depth)?),
-        FIXED_LIST => DataType::FixedSizeList(take_nested_field(from, depth)?, from.take_number()?),
         STRUCT => {
             let fields = (0..from.take_count(4)?).map(|_| take_nested_field(from, depth));
             DataType::Struct(fields.collect::<Result<Vec<_>>>()?.into())
-        }
-        MAP => DataType::Map(take_nested_field(from, depth)?, from.take_bool()?),
-        DICTIONARY => {
-            let key = take_type(from, depth + 1)?;
-            if !key.is_dictionary_key_type() {
-                return Err(invalid("key of a dictionary"));
-            }
-            DataType::Dictionary(Box::new(key), Box::new(take_type(from, depth + 1)?))
         }
         tag => PLAIN.get(usize::from(tag)).ok_or(from.unknown("type", tag))?.clone(),
     })

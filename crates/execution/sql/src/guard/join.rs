@@ -16,9 +16,7 @@ use datafusion::common::{Result, internal_datafusion_err, internal_err};
 use datafusion::error::DataFusionError;
 use datafusion::execution::TaskContext;
 use datafusion::physical_expr::AcrossPartitions;
-use datafusion::physical_plan::joins::{
-    AsOfJoinExec, CrossJoinExec, HashJoinExec, NestedLoopJoinExec,
-};
+use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
 use datafusion::physical_plan::metrics::MetricsSet;
 use datafusion::physical_plan::stream::{EmptyRecordBatchStream, RecordBatchStreamAdapter};
 use datafusion::physical_plan::{
@@ -54,17 +52,17 @@ impl JoinInputs {
 
 impl Join {
     pub(super) fn of(plan: &Arc<dyn ExecutionPlan>) -> Option<Arc<Self>> {
-        let builds_left = plan.is::<HashJoinExec>()
+        let is_join = plan.is::<HashJoinExec>()
             || plan.is::<NestedLoopJoinExec>()
             || plan.is::<CrossJoinExec>();
-        (builds_left || plan.is::<AsOfJoinExec>()).then(|| {
+        is_join.then(|| {
             // The planner may have dropped a sort by a column that is constant in each partition.
             let constants = plan.equivalence_properties().constants();
             let may_merge_partitions = plan.output_partitioning().partition_count() == 1
                 || constants
                     .iter()
                     .all(|it| it.across_partitions != AcrossPartitions::Heterogeneous);
-            let adaptive = (builds_left && may_merge_partitions).then(|| Adaptive::new(plan));
+            let adaptive = may_merge_partitions.then(|| Adaptive::new(plan));
             Arc::new(Self { plan: Arc::clone(plan), adaptive, build: OnceCell::new() })
         })
     }
@@ -92,18 +90,14 @@ impl Join {
         partition: usize,
         context: &Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
-        let (children, build_side) =
-            (self.plan.children(), usize::from(self.plan.is::<AsOfJoinExec>()));
-        let (Some(built), Some(probed)) = (children.get(build_side), children.get(1 - build_side))
-        else {
+        let [built, probed] = self.plan.children()[..] else {
             return internal_err!("a join must have two inputs");
         };
         let reading = async || self.read(built, context).await.map(Arc::new).map_err(Arc::new);
         let build =
             self.build.get_or_init(reading).await.clone().map_err(DataFusionError::Shared)?;
         let probe = probed.execute(partition, Arc::clone(context))?;
-        let Bounded { mut inputs, batch_rows, has_emitted } = build.bound(probe, context).await?;
-        inputs.rotate_left(build_side);
+        let Bounded { inputs, batch_rows, has_emitted } = build.bound(probe, context).await?;
         let inputs = JoinInputs(Mutex::new(inputs.map(Some)));
         let context = Intake::Join(inputs).context(context, batch_rows);
         Ok(noting(self.plan.execute(partition, context)?, has_emitted))
@@ -116,11 +110,7 @@ impl Join {
     ) -> Result<Build> {
         let pairs = self.plan.downcast_ref::<HashJoinExec>().map(HashJoinExec::on);
         let keys: Vec<_> = pairs.into_iter().flatten().map(|(key, _)| Arc::clone(key)).collect();
-        let (mut build, _) =
-            Build::read(&mut merged(side, context)?, &keys, false, context).await?;
-        if self.plan.is::<AsOfJoinExec>() {
-            build.matches = 1;
-        }
+        let (build, _) = Build::read(&mut merged(side, context)?, &keys, false, context).await?;
         Ok(build)
     }
 }

@@ -81,13 +81,8 @@ pub(super) fn row_input(plan: &LogicalPlan) -> Option<&LogicalPlan> {
 
 fn is_movable(plan: &LogicalPlan) -> bool {
     let visit = |expr: &Expr| {
-        let has_subquery = matches!(
-            expr,
-            Expr::Exists(_)
-                | Expr::InSubquery(_)
-                | Expr::ScalarSubquery(_)
-                | Expr::SetComparison(_)
-        );
+        let has_subquery =
+            matches!(expr, Expr::Exists(_) | Expr::InSubquery(_) | Expr::ScalarSubquery(_));
         let is_fixed = has_subquery || expr.is_volatile_node();
         Ok(if is_fixed { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     };

@@ -4,8 +4,6 @@ use std::iter::successors;
 use std::sync::Arc;
 
 use breccia_types::Index;
-use breccia_types::limits::INDEX_COLUMNS_MAX;
-use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr, ScalarFunctionExpr};
@@ -85,7 +83,8 @@ pub(crate) fn selection(stage: &StagePlan) -> (Condition, Option<Top>) {
             }
         } else if let Some(projection) = operator.downcast_ref::<ProjectionExec>() {
             has_volatile_column |= projection.expr().iter().any(|made| is_volatile(&made.expr));
-            inputs = Inputs(projection.expr().iter().map(|made| inputs.term(&made.expr)).collect());
+            inputs =
+                Inputs(projection.expr().iter().map(|made| inputs.operand(&made.expr)).collect());
         } else if let Some(sort) = operator.downcast_ref::<SortExec>() {
             order = sort.expr().iter().map(|key| inputs.sort_key(key)).collect();
         }
@@ -100,34 +99,26 @@ pub(crate) fn one_of(
     column: usize,
     values: &[ScalarValue],
 ) -> Option<Condition> {
-    let term = Inputs::of_scan(stage).at(column)?;
-    let equalities = values.iter().map(|value| term.compared(Operator::Eq, value));
+    let operand = Inputs::of_scan(stage).at(column)?;
+    let equalities = values.iter().map(|value| operand.tested(Operator::Eq, value));
     equalities.collect::<Option<Vec<_>>>().map(Condition::Any)
 }
 
-/// An expression that an index may be able to look up.
-#[derive(Clone)]
-enum Term {
-    Single(Operand),
-    /// A row constructor, such as `(price, _key)`.
-    Row(Vec<Option<Operand>>),
-}
-
 /// The meaning of each input column of an operator.
-struct Inputs(Vec<Option<Term>>);
+struct Inputs(Vec<Option<Operand>>);
 
 impl Inputs {
     fn of_scan(stage: &StagePlan) -> Self {
         let schema = stage.scanned();
-        let terms = stage.scan.sources.iter().zip(schema.fields()).map(|(source, field)| {
+        let operands = stage.scan.sources.iter().zip(schema.fields()).map(|(source, field)| {
             let stored = field.data_type().clone();
             let operand = Operand { name: field.name().clone(), stored, cast: None };
-            matches!(source, Source::Key | Source::Member(_)).then_some(Term::Single(operand))
+            matches!(source, Source::Key | Source::Member(_)).then_some(operand)
         });
-        Self(terms.collect())
+        Self(operands.collect())
     }
 
-    fn at(&self, position: usize) -> Option<Term> {
+    fn at(&self, position: usize) -> Option<Operand> {
         self.0.get(position)?.clone()
     }
 
@@ -150,14 +141,16 @@ impl Inputs {
                 Operator::And => Some(Condition::All(sides())),
                 Operator::Or => Some(Condition::Any(sides())),
                 operator if binary.left().is::<Literal>() => {
-                    self.term(binary.right())?.compared(operator.swap()?, constant(binary.left())?)
+                    self.operand(binary.right())?.tested(operator.swap()?, constant(binary.left())?)
                 }
-                operator => self.term(binary.left())?.compared(operator, constant(binary.right())?),
+                operator => {
+                    self.operand(binary.left())?.tested(operator, constant(binary.right())?)
+                }
             };
         }
         if let Some(list) = expr.downcast_ref::<InListExpr>() {
-            let term = self.term(list.expr()).filter(|_| !list.negated())?;
-            let items = list.list().iter().map(|it| term.compared(Operator::Eq, constant(it)?));
+            let operand = self.operand(list.expr()).filter(|_| !list.negated())?;
+            let items = list.list().iter().map(|it| operand.tested(Operator::Eq, constant(it)?));
             return items.collect::<Option<Vec<_>>>().map(Condition::Any);
         }
         if let Some(test) = expr.downcast_ref::<IsNullExpr>() {
@@ -188,49 +181,23 @@ impl Inputs {
     }
 
     fn operand(&self, expr: &Expression) -> Option<Operand> {
-        match self.term(expr)? {
-            Term::Single(operand) => Some(operand),
-            Term::Row(_) => None,
-        }
-    }
-
-    fn term(&self, expr: &Expression) -> Option<Term> {
         if let Some(column) = expr.downcast_ref::<Column>() {
             return self.at(column.index());
         }
         if let Some(cast) = expr.downcast_ref::<CastExpr>() {
-            return self.term(cast.expr())?.cast_to(cast.cast_type());
-        }
-        if let Some(items) = arguments(expr, "struct") {
-            let is_short = items.len() <= INDEX_COLUMNS_MAX + 1;
-            return is_short.then(|| Term::Row(items.iter().map(|it| self.operand(it)).collect()));
+            return self.operand(cast.expr())?.cast_to(cast.cast_type());
         }
         // The planner adds zero to floats that it sorts, which turns -0 into 0, as an index does.
         let sum = expr.downcast_ref::<BinaryExpr>().filter(|it| *it.op() == Operator::Plus)?;
         if *constant(sum.right())? != ScalarValue::Float64(Some(0.0)) {
             return None;
         }
-        self.term(sum.left())
+        self.operand(sum.left())
     }
 }
 
-impl Term {
-    fn cast_to(self, target: &DataType) -> Option<Self> {
-        match (self, target) {
-            (Self::Single(operand), _) => operand.cast_to(target).map(Self::Single),
-            (Self::Row(items), DataType::Struct(fields)) if items.len() == fields.len() => {
-                // A cast matches fields by name, so other names could reorder them.
-                let mut names = fields.iter().map(|field| field.name()).enumerate();
-                let is_in_order = names.all(|(at, name)| *name == format!("c{at}"));
-                let items = items.into_iter().zip(fields.iter());
-                let items = items.map(|(item, field)| item?.cast_to(field.data_type()));
-                is_in_order.then(|| Self::Row(items.collect()))
-            }
-            (Self::Row(_), _) => None,
-        }
-    }
-
-    fn compared(&self, operator: Operator, value: &ScalarValue) -> Option<Condition> {
+impl Operand {
+    fn tested(&self, operator: Operator, value: &ScalarValue) -> Option<Condition> {
         let comparison = match operator {
             Operator::Eq | Operator::IsNotDistinctFrom => Comparison::Equal,
             Operator::Lt => Comparison::Less,
@@ -239,44 +206,16 @@ impl Term {
             Operator::GtEq => Comparison::GreaterOrEqual,
             _ => return None,
         };
-        match (self, value) {
-            (Self::Single(it), _) if !value.is_null() => it.compared(comparison, value),
-            (Self::Single(it), _) if operator == Operator::IsNotDistinctFrom => {
-                it.cast.is_none().then(|| Condition::IsNull(it.name.clone()))
+        if !value.is_null() {
+            return self.compared(comparison, value);
+        }
+        match operator {
+            Operator::IsNotDistinctFrom => {
+                self.cast.is_none().then(|| Condition::IsNull(self.name.clone()))
             }
-            (Self::Single(_), _) => Some(Condition::Any(Vec::new())),
-            (Self::Row(items), ScalarValue::Struct(row)) if !value.is_null() => {
-                let values = row.columns().iter().map(|it| ScalarValue::try_from_array(it, 0).ok());
-                Some(rows_compared(items, comparison, &values.collect::<Option<Vec<_>>>()?))
-            }
-            (Self::Row(_), _) => None,
+            _ => Some(Condition::Any(Vec::new())),
         }
     }
-}
-
-/// Rows are compared by their first items that differ. In a row, null is the smallest value.
-fn rows_compared(
-    items: &[Option<Operand>],
-    comparison: Comparison,
-    values: &[ScalarValue],
-) -> Condition {
-    use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
-    let is_strict = matches!(comparison, Less | Greater);
-    let mut rest = if is_strict { Condition::Any(Vec::new()) } else { Condition::Unknown };
-    for (item, value) in items.iter().zip(values).rev() {
-        let Some(item) = item else {
-            rest = Condition::Unknown;
-            continue;
-        };
-        let is = |comparison| item.compared(comparison, value).unwrap_or(Condition::Unknown);
-        let tied = Condition::All(vec![is(Equal), rest]);
-        rest = Condition::Any(match comparison {
-            Equal => vec![tied],
-            Less | LessOrEqual => vec![tied, is(Less), Condition::IsNull(item.name.clone())],
-            Greater | GreaterOrEqual => vec![tied, is(Greater)],
-        });
-    }
-    rest
 }
 
 fn constant(expr: &Expression) -> Option<&ScalarValue> {

@@ -6,8 +6,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, Result};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{
-    BinaryExpr, Distinct, Expr, FetchType, LogicalPlan, MaterializedCtePlan, Operator, Subquery,
-    TableType,
+    BinaryExpr, Expr, FetchType, LogicalPlan, MaterializedCtePlan, Operator, Subquery, TableType,
 };
 
 /// Aggregates that do not depend on the order of their rows, and whose result for no rows
@@ -19,7 +18,6 @@ pub(super) fn subquery_of(expr: &Expr) -> Option<&Subquery> {
         Expr::ScalarSubquery(subquery) => Some(subquery),
         Expr::Exists(it) => Some(&it.subquery),
         Expr::InSubquery(it) => Some(&it.subquery),
-        Expr::SetComparison(it) => Some(&it.subquery),
         _ => None,
     }
 }
@@ -174,8 +172,6 @@ pub(super) fn is_repeatable(plan: &LogicalPlan) -> Result<bool> {
             node,
             LogicalPlan::Limit(_)
                 | LogicalPlan::Window(_)
-                | LogicalPlan::AsOfJoin(_)
-                | LogicalPlan::Distinct(Distinct::On(_))
                 | LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(_))
         ) || any_expression(node, |it| {
             it.is_volatile_node() || is_special_aggregate(it)

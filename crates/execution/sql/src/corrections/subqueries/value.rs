@@ -8,10 +8,10 @@ use datafusion::common::utils::take_function_args;
 use datafusion::common::{ExprSchema, JoinType, Result, ScalarValue, exec_err, plan_err};
 use datafusion::functions_aggregate::any_value::any_value;
 use datafusion::functions_aggregate::expr_fn::{bool_or, count, min};
-use datafusion::logical_expr::expr::{SetQuantifier, in_subquery_tuple_values};
+use datafusion::logical_expr::expr::in_subquery_tuple_values;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, LogicalPlan, LogicalPlanBuilder, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, Volatility, binary_expr, ident, lit, when,
+    ScalarUDFImpl, Signature, Volatility, ident, lit, when,
 };
 
 use super::domain::{Domain, Keyed};
@@ -53,12 +53,6 @@ impl<'a> Values<'a> {
                 let pairs = tuple.unwrap_or_else(|| vec![wanted]).into_iter().zip(columns_of(plan));
                 let equal = pairs.map(|(left, right)| left.eq(right)).fold(lit(true), Expr::and);
                 (self.any(plan, equal)?, test.negated)
-            }
-            Expr::SetComparison(test) => {
-                let plan = &test.subquery.subquery;
-                let holds = binary_expr(self.as_outer(&test.expr)?, test.op, only_column(plan)?);
-                let is_all = test.quantifier == SetQuantifier::All;
-                (self.any(plan, if is_all { !holds } else { holds })?, is_all)
             }
             _ => return Ok(Transformed::no(expr)),
         };
