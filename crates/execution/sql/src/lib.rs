@@ -57,6 +57,8 @@ mod stack;
 mod stage;
 mod states;
 mod statistics;
+#[cfg(test)]
+mod testing;
 mod typed;
 mod view;
 mod widths;

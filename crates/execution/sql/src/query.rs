@@ -386,26 +386,28 @@ impl Planned {
 
 #[cfg(test)]
 mod tests {
-    use datafusion::arrow::datatypes::DataType;
-
     use super::*;
+    use crate::testing::{node, translated};
 
     async fn with_one_turn() -> Sql {
         let modules = breccia_functions::Modules::new();
-        let mut config = breccia_node::NodeConfig::in_memory();
-        config.reduce.reductions = crate::with_stages(Default::default(), Arc::clone(&modules));
-        let node = Node::open(config).await.expect("opens");
+        let node = node(&modules).await;
         let limits = Limits { queries_at_once: 1, ..Limits::default() };
         Sql::new(node.clone(), Functions::new(node, modules), limits)
+    }
+
+    async fn run(sql: &Sql, query: &str) {
+        let translation = translated(&sql.node, query);
+        let events = sql.query(translation, Asked::default(), Mode::Rows, Report::default());
+        events.try_collect::<Vec<_>>().await.expect(query);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_query_that_is_dropped_while_it_is_planned_frees_its_turn() {
         const STEP: usize = 16 << 10;
-        let sql = with_one_turn().await.without_short_path();
-        let (asked, meter) = (Asked::default(), Arc::default());
+        let sql = with_one_turn().await;
         // The planner will wait for this memory.
-        let mut held = sql.memory.account(Role::Query, asked.within).empty();
+        let mut held = sql.memory.account(Role::Query, REQUEST_DEADLINE_DEFAULT).empty();
         while held.try_resize(held.bytes() + STEP) {}
         held.shrink_to(held.bytes() - STEP);
         let is_planning = async {
@@ -414,7 +416,7 @@ mod tests {
             }
         };
         tokio::select! {
-            _ = sql.query("select 1", &asked, &meter) => panic!("the planner had its memory"),
+            () = run(&sql, "select 1") => panic!("the planner had its memory"),
             () = is_planning => {}
         }
         assert!(sql.turns.take(Some(crate::limits::MEMORY_WAIT_MAX / 2)).await.is_ok());
@@ -423,17 +425,15 @@ mod tests {
     #[tokio::test]
     async fn short_queries_do_not_wait_for_the_turns_of_scans_and_sorts() {
         let sql = with_one_turn().await;
-        let (asked, meter) = (Asked::default(), Arc::default());
         let _scanning = sql.scan_turns.take(None).await.expect("is free");
         let _sorting = sql.large_turns.take(None).await.expect("is free");
         let long = ["select * from redis", "select * from redis order by 2"];
-        let long = futures::future::select_all(long.map(|text| sql.query(text, &asked, &meter)));
+        let long = futures::future::select_all(long.map(|text| Box::pin(run(&sql, text))));
         let short = async {
             for text in
                 ["select 1", "select count(*) from redis", "select * from redis where _key = 'a'"]
             {
-                let mut answer = sql.query(text, &asked, &meter).await.expect("starts");
-                answer.batches.next().await.transpose().expect("runs");
+                run(&sql, text).await;
             }
         };
         tokio::select! {
@@ -441,17 +441,5 @@ mod tests {
             _ = long => panic!("a scan or sort has started without its turn"),
             () = short => {}
         }
-    }
-
-    #[test]
-    fn columns_of_one_name_get_names_of_their_own() {
-        let schema = |names: &[&str]| {
-            let field = |name: &&str| Field::new(*name, DataType::Int64, true);
-            Schema::new(names.iter().map(field).collect::<Vec<_>>())
-        };
-        assert_eq!(with_own_names(&schema(&["a", "b"])), None);
-        let named = with_own_names(&schema(&["a", "a", "b", "a", "a_2"])).expect("named");
-        let names: Vec<_> = named.fields().iter().map(|field| field.name().as_str()).collect();
-        assert_eq!(names, ["a", "a_3", "b", "a_4", "a_2"]);
     }
 }

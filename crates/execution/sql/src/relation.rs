@@ -31,7 +31,7 @@ use crate::session::PARTITIONS;
 use crate::view::View;
 
 /// The type of timestamps, whose range is 290,000 years.
-const INSTANT: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
+pub(crate) const INSTANT: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
 /// The column of raw states, which only `states()` has.
 const STATE: &str = "_state";

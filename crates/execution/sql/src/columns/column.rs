@@ -180,7 +180,7 @@ mod tests {
     use datafusion::arrow::array::{Date32Array, Decimal128Array, StringArray};
 
     use super::*;
-    use crate::corrections::instants::INSTANT;
+    use crate::relation::INSTANT;
 
     /// Bytes for each value when they are packed.
     fn packed(values: &ArrayRef) -> usize {

@@ -240,3 +240,28 @@ impl GroupsAccumulator for Checked<Box<dyn GroupsAccumulator>> {
         self.wide.size()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use datafusion::arrow::array::Int64Array;
+    use datafusion::arrow::datatypes::Schema;
+    use datafusion::physical_expr::aggregate::AggregateExprBuilder;
+    use datafusion::physical_expr::expressions::col;
+
+    use super::*;
+
+    fn sum(integers: &[i64]) -> Result<ScalarValue> {
+        let schema = Arc::new(Schema::new(vec![Field::new("n", DataType::Int64, true)]));
+        let call = AggregateExprBuilder::new(checked_sum(), vec![col("n", &schema)?]);
+        let mut accumulator = call.schema(schema).alias("sum").build()?.create_accumulator()?;
+        accumulator.update_batch(&[Arc::new(Int64Array::from(integers.to_vec()))])?;
+        accumulator.evaluate()
+    }
+
+    #[test]
+    fn only_the_final_sum_must_fit_in_64_bits() {
+        assert_eq!(sum(&[i64::MAX, 1, -2]).unwrap(), ScalarValue::from(i64::MAX - 1));
+        let error = sum(&[i64::MAX, 1]).unwrap_err();
+        assert!(error.to_string().contains("overflows a 64-bit integer"), "{error}");
+    }
+}

@@ -1,48 +1,40 @@
-//! Plans queries over described tables, and sends their stages through the format.
+//! Plans queries over empty tables, and sends their stages through the format.
 
-use std::collections::BTreeMap;
 use std::iter::successors;
 
-use breccia_types::redis::Database;
-use breccia_types::{Column, Table, TableId, TableOptions, Timestamp};
-use datafusion::arrow::datatypes::DataType;
+use breccia_node::Node;
+use breccia_types::{Column, TableOptions};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::execution::SessionState;
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::displayable;
 use datafusion::physical_plan::expressions::DynamicFilterPhysicalExpr;
 
 use super::expressions::Expression;
 use super::*;
-use crate::relation::Relation;
-use crate::typed::{Schemas, TypedRelations};
-use crate::{postgres, session, view};
+use crate::testing::{node, translated};
+use crate::typed::Schemas;
+use crate::{postgres, session};
 
-/// Together, these queries use every operator and expression, and the functions that our rewrites insert.
-const QUERIES: [&str; 30] = [
+/// Together, these queries use the operators, expressions and kinds of functions of translations.
+const QUERIES: [&str; 25] = [
     "select * from t where _key in ('a', 'b', 'c', 'd') or _key like 'x%' limit 5",
-    "select a + 1, a * a - 2, -f, a / 2, a % 3, a & 1, a | 2, a ^ 3, a << 1, a >> 1 from t",
+    "select a + 1, a * a - 2, -f, a / 2, a % 3, a & 1, a << 1 from t",
     "select a from t where not b and s is null or f is not null and a is distinct from 3",
-    "select s like 'a_%', s not ilike s, s ~ 'a+b', s !~* 'a+b', s similar to s from t",
+    "select s like 'a_%', s not like 'b%', s not ilike s, s ~ 'a+b', starts_with(s, 'x') from t",
     "select case a when 1 then 'x' when 2 then s end, case when b then f else 0.5 end from t",
     "select a not in (1, 2, 3, 4, null), s in (s, 'b', 'c', 'd'), f between 1 and 2 from t",
     "select try_cast(s as int), s::decimal(40, 2), s::time, s::date, s::bytea, a::real from t",
-    "select ts < now(), date_trunc('month', ts), ts at time zone 'Asia/Tokyo', d + 1 from t",
-    "select to_timestamp(s), to_timestamp(a), from_unixtime(a), to_char(ts, '%Y') from t",
-    "select interval '1 day' * a, interval '1 day' * f, s::interval > interval '1 hour' from t",
-    "select greatest(s::interval, interval '1 day'), least(s::interval, interval '1 day') from t",
-    "select m * 1.19, m / 3, cast(a as double) = 1, cast(m as bigint) = 1, s = 42 from t",
-    "select s || 'x', repeat(s, a), md5(s), coalesce(s, 'x'), log(f, 2), power(f, 2) from t",
-    "select j ->> 'a', json_int(j, 'a'), array_length(j), json_int_array(j, '')[1] from t",
-    "select array_transform([a, 2], x -> array_transform([1], y -> y + x + a)) from t",
-    "select [[1, null], []], {'a': 1.5, 'b': 'x'}, map {'k': 1}, struct(a, s), x'00', null from t",
-    "select arrow_cast(s, 'Dictionary(Int32, Utf8)'), [a, 1]::bigint[2], random() from t",
+    "select ts < '2026-01-31', d > '2026-01-31', date_trunc('month', ts), d < ts, b is true from t",
+    "select interval '1 day' * a, s::interval > interval '1 hour' from t",
+    "select m * 1.19, m + a, m / 3, cast(a as double) = 1, cast(m as bigint) = 1 from t",
+    "select s || 'x', md5(s), coalesce(s, 'x'), nullif(a, 1), power(f, 2) from t",
+    "select j, j ->> 'a', json_int(j, 'a'), json_int_array(j, ''), random(), null from t",
+    "select unnest(j), generate_series(1, a) from t",
     "select a, s from t where b order by f desc nulls last, upper(s) limit 10",
     "select s, count(*), sum(a), avg(f), avg(m), sum(m) filter (where b) from t group by s",
     "select count(distinct a), sum(distinct f), stddev(f), corr(a, f), median(a) from t",
-    "select array_agg(a order by f desc), string_agg(s, ',') from t group by b",
-    "select first_value(a order by f), last_value(a order by s) ignore nulls from t",
-    "select percentile_cont(0.5) within group (order by f), approx_distinct(s) from t",
+    "select array_agg(a order by f desc), string_agg(s, ','), sum(a::int) from t group by b",
+    "select first_value(a order by f), approx_distinct(s), approx_percentile_cont(f, 0.5) from t",
     "select a, s, grouping(a), min(f) from t group by rollup (a, s)",
     "select distinct s from t limit 3",
     "select (select max(u.a) from t u where u.s = t.s), exists (select 1 from t) from t",
@@ -52,36 +44,34 @@ const QUERIES: [&str; 30] = [
     "select _type from redis limit 2",
 ];
 
-fn open() -> SessionState {
+async fn with_tables(modules: &Arc<Modules>) -> Node {
     let columns = "a:integer f:float s:text b:boolean ts:timestamp d:date m:decimal(9,2) j:json";
     let columns = columns.split(' ').filter_map(|it| it.split_once(':')).map(|(name, of)| Column {
         name: name.to_owned(),
         column_type: of.parse().unwrap(),
         nullable: true,
     });
-    let table = |id, name: &str, kind: &str, columns| {
+    let node = node(modules).await;
+    for (name, kind, columns) in [
+        ("t", "plain", columns.collect()),
+        ("v", "versioned", Vec::new()),
+        ("c", "monoid:sum:i64", Vec::new()),
+    ] {
         let options = TableOptions { kind: kind.parse().unwrap(), columns, ..Default::default() };
-        Table { id: TableId::new(id), name: name.to_owned(), options }
-    };
-    let tables = [
-        table(100, "t", "plain", columns.collect()),
-        table(101, "v", "versioned", Vec::new()),
-        table(102, "c", "monoid:sum:i64", Vec::new()),
-        Database::SPREAD.table(),
-    ];
-    let tables: BTreeMap<_, _> = tables.map(|it| (it.name.clone(), Arc::new(it))).into();
-    let relations = tables.values().map(|table| Arc::new(Relation::new(Arc::clone(table))));
-    let typed = Arc::new(TypedRelations::new(Schemas::new(), ""));
-    let views = view::functions(&Arc::new(tables.clone()), &typed);
-    session::open(relations, (Vec::new(), views), Timestamp::from_micros(0)).unwrap()
+        node.create_table(name, options).await.unwrap();
+    }
+    node
 }
 
 /// Returns the largest possible stages of a query, whether or not they can be encoded.
-fn stages(sql: &str) -> Result<Vec<StagePlan>> {
-    let mut state = open();
-    let statement = session::parse(&state, sql, &[])?;
+fn stages(node: &Node, sql: &str) -> Result<Vec<StagePlan>> {
+    let translation = translated(node, sql);
+    let mut state = session::open(Vec::new())?;
+    postgres::register(&mut state, &translation.programs)?;
+    let tables = node.catalog().known_tables();
+    let logical = postgres::lower(&translation, &state, &tables, &Schemas::new())?;
     let mut stages = Vec::new();
-    session::plan(&mut state, statement)?.apply(|plan| {
+    session::plan(&mut state, &logical)?.apply(|plan| {
         let Some(stage) = StagePlan::of(plan) else { return Ok(TreeNodeRecursion::Continue) };
         stages.push(stage.with_keys(None));
         Ok(TreeNodeRecursion::Jump)
@@ -113,8 +103,8 @@ fn describe(stage: &StagePlan) -> String {
 }
 
 /// Returns what differs between the stages of a query and those that a node rebuilds.
-fn differences(sql: &str, modules: &Arc<Modules>) -> Result<Vec<String>> {
-    let stages = stages(sql)?;
+fn differences(node: &Node, sql: &str, modules: &Arc<Modules>) -> Result<Vec<String>> {
+    let stages = stages(node, sql)?;
     assert!(!stages.is_empty(), "{sql}");
     let mut found = Vec::new();
     for stage in stages {
@@ -138,12 +128,14 @@ fn differences(sql: &str, modules: &Arc<Modules>) -> Result<Vec<String>> {
     Ok(found)
 }
 
-#[test]
-fn a_node_rebuilds_the_stages_that_the_gateway_has_planned() {
+#[tokio::test]
+async fn a_node_rebuilds_the_stages_that_the_gateway_has_planned() {
     let modules = Modules::new();
+    let node = with_tables(&modules).await;
     let mut failures = Vec::new();
     for sql in QUERIES {
-        let found = differences(sql, &modules).unwrap_or_else(|error| vec![error.to_string()]);
+        let found =
+            differences(&node, sql, &modules).unwrap_or_else(|error| vec![error.to_string()]);
         failures.extend(found.into_iter().map(|failure| format!("{sql}\n{failure}")));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
@@ -160,37 +152,20 @@ fn every_function_of_a_session_can_be_sent() {
         let mut encoder = Encoder::default();
         let written = put(&mut encoder, function);
         let from = Reader::new(encoder.out.into());
-        let wrapper = Wrapper::default();
-        let mut decoder =
-            Decoder { from, left: encoder.header, programs: vec![], modules, wrapper };
+        let mut decoder = Decoder { from, left: encoder.header, programs: vec![], modules };
         written.and_then(|()| take(&mut decoder)).is_ok_and(|taken| taken == *function)
     }
     let modules = Modules::new();
-    let shape = (1, &DataType::Null);
-    let mut translated = open();
-    postgres::register_built_in(&mut translated).unwrap();
-    let mut lost = Vec::new();
-    for state in [open(), translated] {
-        // The optimizer replaces every call of these three.
-        let scalar = state.scalar_functions().iter().filter(|(name, _)| {
-            !["list_to_count", "list_to_search", "list_to_read"].contains(&name.as_str())
-        });
-        let scalar = scalar.filter(|(_, function)| {
-            let put = |to: &mut Encoder, it: &_| to.put_scalar_function(it, shape);
-            !survives(function, put, |from| from.take_scalar_function(shape), &modules)
-        });
-        let aggregate = state.aggregate_functions().iter().filter(|(_, function)| {
-            let put = Encoder::put_aggregate_function;
-            !survives(function, put, |from| from.take_aggregate_function(), &modules)
-        });
-        let higher_order = state.higher_order_functions().iter().filter(|(_, function)| {
-            let put = Encoder::put_higher_order_function;
-            !survives(function, put, |from| from.take_higher_order_function(), &modules)
-        });
-        lost.extend(scalar.map(|(name, _)| name.clone()));
-        lost.extend(aggregate.map(|(name, _)| name.clone()));
-        lost.extend(higher_order.map(|(name, _)| name.clone()));
-    }
+    let state = session::shared().unwrap();
+    let scalar = state.scalar_functions().iter().filter(|(_, function)| {
+        let put = Encoder::put_scalar_function;
+        !survives(function, put, |from| from.take_scalar_function(), &modules)
+    });
+    let aggregate = state.aggregate_functions().iter().filter(|(_, function)| {
+        let put = Encoder::put_aggregate_function;
+        !survives(function, put, |from| from.take_aggregate_function(), &modules)
+    });
+    let lost = Vec::from_iter(scalar.map(|it| it.0).chain(aggregate.map(|it| it.0)));
     assert!(lost.is_empty(), "these functions would run on the gateway: {lost:?}");
 }
 
@@ -225,10 +200,11 @@ fn a_truncated_or_extended_fragment_is_rejected() {
     }
 }
 
-#[test]
-fn a_fragment_cannot_exceed_the_cost_that_its_header_states() {
+#[tokio::test]
+async fn a_fragment_cannot_exceed_the_cost_that_its_header_states() {
     let modules = Modules::new();
-    let stage = stages("select a / 2 from t").unwrap().remove(0);
+    let node = with_tables(&modules).await;
+    let stage = stages(&node, "select a > 2 from t").unwrap().remove(0);
     let bytes = Fragment::of(&stage, &modules).unwrap().bytes;
     assert_eq!(bytes[..5], [VERSION, 0, 0, 3, 2]);
     for (at, reason) in [(3, "invalid number of nodes"), (4, "invalid depth")] {

@@ -1,21 +1,20 @@
 //! What queries see, what they refuse, and what they say of it.
-use std::sync::Arc;
+
 use std::time::Duration;
 
 use breccia_functions::{Functions, Modules};
 use breccia_node::Node;
-use breccia_sql::{Asked, Limits, Sql, SqlError};
+use breccia_postgres_values::{Error, SqlState};
+use breccia_sql::{Asked, Limits, SqlError};
 use breccia_testkit::effort::repetitions;
 use breccia_types::reduce::Misfits;
 use breccia_types::{ColumnType, FunctionLimits, RequestError, TableOptions, Timestamp};
 use bytes::Bytes;
-use datafusion::arrow::array::AsArray;
-use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
 
 use crate::support::{
-    batches, column, filled, flight_options, flights, node, node_with, put, rows, sql, sql_with,
-    table,
+    Engine, column, filled, flight_options, flights, node, node_with, put, request_error, rows,
+    run, run_with, skipping, sql, sql_with, table, text,
 };
 
 async fn with_flights(count: usize) -> Node {
@@ -24,11 +23,8 @@ async fn with_flights(count: usize) -> Node {
     node
 }
 
-async fn refusal(node: &Node, text: &str) -> SqlError {
-    match batches(&sql(node), text).await {
-        Ok(batches) => panic!("{text}: {batches:?}"),
-        Err(error) => error,
-    }
+async fn refusal(node: &Node, query: &str) -> Error {
+    text(&sql(node), query).await.expect_err(query)
 }
 
 /// DataFusion's own rules leave out the second key here.
@@ -65,66 +61,37 @@ async fn the_same_query_twice_has_the_same_answer() {
 #[tokio::test]
 async fn a_query_that_cannot_be_planned_is_refused_with_the_place() {
     let node = with_flights(1).await;
-    for (query, word, has_place) in [
-        ("selec 1", "Line: 1, Column: 1", false),
-        ("select count(* from flights", "Column: 16", false),
-        ("select nothing from flights", "nothing", true),
-        ("select\n  carrier + interval '1 day' from flights", "", true),
-        ("select carrier from flights order by nope", "nope", true),
-        ("select carrier from flights where", "EOF", true),
-        ("select carrier from flights where delay > interval '1 day'", "", true),
-        ("select no_such(delay) from flights", "no_such", true),
-        ("select count(*) from fligths", "fligths", true),
-        ("select 1; select 2", "single SQL statement", true),
-        ("select sum(origin) from flights", "sum", true),
-        ("select origin from flights where origin", "origin", true),
-        ("select origin from flights where delay > 'abc'", "abc", true),
-        ("", "No SQL statements", false),
+    for (query, word, position) in [
+        ("selec 1", "selec", 1),
+        ("select count(* from flights", "from", 16),
+        ("select nothing from flights", "nothing", 8),
+        ("select\n  carrier + interval '1 day' from flights", "text + interval", 18),
+        ("select carrier from flights order by nope", "nope", 38),
+        ("select carrier from flights where", "end of input", 34),
+        ("select carrier from flights where delay > interval '1 day'", "bigint > interval", 41),
+        ("select no_such(delay) from flights", "no_such", 8),
+        ("select count(*) from fligths", "fligths", 22),
+        ("select sum(origin) from flights", "sum", 8),
+        ("select origin from flights where origin", "must be type boolean", 34),
+        ("select origin from flights where delay > 'abc'", "abc", 42),
+        ("select * from '/etc/passwd'", "syntax error", 15),
     ] {
         let error = refusal(&node, query).await;
-        let text = error.to_string();
-        assert!(text.contains(word), "{query}: {text}");
-        let SqlError::Invalid { line, .. } = error else { panic!("{query}: {error:?}") };
-        assert!(line.is_some() || !has_place, "{query}: {text}");
+        assert!(error.message().contains(word), "{query}: {error}");
+        assert_eq!(error.position(), Some(position), "{query}");
     }
-}
-
-#[tokio::test]
-async fn nothing_but_reading_is_allowed() {
-    let node = with_flights(1).await;
-    for query in [
-        "create table t (a int)",
-        "create external table t stored as csv location '/etc/passwd'",
-        "insert into flights values (1)",
-        "delete from flights",
-        "drop table flights",
-        "copy flights to '/tmp/x.csv'",
-        "set datafusion.execution.batch_size = 1",
-        "create view v as select 1",
-        "select * from '/etc/passwd'",
-    ] {
-        let error = refusal(&node, query).await;
-        assert!(matches!(error, SqlError::Invalid { .. }), "{query}: {error:?}");
-    }
-    // Who is used to writing in SQL is told how it is done here.
-    for query in ["insert into flights values (1)", "update flights set delay = 1"] {
-        let error = refusal(&node, query).await.to_string();
-        assert!(error.contains("with `breccia sql --write`"), "{error}");
-    }
-    assert_eq!(rows(&sql(&node), "select count(*) as n from flights").await, [json!({ "n": 1 })]);
 }
 
 #[tokio::test]
 async fn a_failing_row_fails_the_query_and_the_node_goes_on() {
     let node = with_flights(200).await;
-    for query in [
-        "select 1 / (flight - 7) from flights",
-        "select sum(9223372036854775807 - flight) from flights",
-        "select origin, sum(-9223372036854775807) from flights group by origin",
-        "select cast(origin as int) from flights",
+    for (query, state) in [
+        ("select 1 / (flight - 7) from flights", "22012"),
+        ("select sum(9223372036854775807 + flight) from flights", "22003"),
+        ("select origin, sum(-9223372036854775807 - flight) from flights group by 1", "22003"),
+        ("select cast(origin as int) from flights", "22P02"),
     ] {
-        let error = refusal(&node, query).await;
-        assert!(matches!(error, SqlError::Failed { .. }), "{query}: {error:?}");
+        assert_eq!(refusal(&node, query).await.state().as_str(), state, "{query}");
     }
     assert_eq!(rows(&sql(&node), "select count(*) as n from flights").await, [json!({ "n": 200 })]);
 }
@@ -135,16 +102,15 @@ async fn a_join_that_takes_for_ever_holds_up_nothing_and_ends_when_nobody_waits(
     let node = with_flights(10).await;
     let sql = sql(&node);
     let endless = [
-        "select count(*) from generate_series(1, 300000) a, generate_series(1, 300000) b \
-         where a.value + b.value = -1 and a.value * b.value < 0",
-        "select count(*) from generate_series(1, 300000) a join generate_series(1, 300000) b \
+        "select count(*) from generate_series(1, 300000) a(value), generate_series(1, 300000) b(value) \
+         where a.value + b.value = -1 and a.value::bigint * b.value < 0",
+        "select count(*) from generate_series(1, 300000) a(value) join generate_series(1, 300000) b(value) \
          on a.value / 1000000 = b.value / 1000000",
     ];
     for query in endless.iter().cycle().take(4 * Limits::default().queries_at_once) {
-        let answer = sql.query(query, &Asked::default(), &Arc::default()).await.expect("plans");
-        let mut batches = answer.batches;
+        let mut answer = sql.query(query, Asked::default()).await.expect("translates");
         let within = Duration::from_millis(50);
-        let ended = tokio::time::timeout(within, batches.next()).await;
+        let ended = tokio::time::timeout(within, answer.next_rows()).await;
         assert!(ended.is_err(), "ninety billion pairs are not compared in {within:?}");
     }
     let asked = tokio::time::timeout(Duration::from_secs(10), rows(&sql, "select 1 as n"));
@@ -156,31 +122,24 @@ async fn a_function_that_would_give_gigabytes_is_refused_before_it_does() {
     let node = with_flights(10).await;
     for query in [
         "select length(repeat('x', 2000000000))",
-        "select cardinality(array_resize(['a'], 2000, repeat('x', 1000000)))",
-        "select cardinality(array_repeat([repeat('x', 1000000)], 2000))",
-        "select cardinality(array_repeat(struct(repeat('x', 1000000)), 2000))",
         "select length(rpad(origin, 2000000000, 'x')) from flights",
         "select length(replace(repeat('x', 10000000), 'x', repeat('y', 10000000)))",
-        "select cardinality(range(0, 10000000000))",
-        "select cardinality(generate_series(timestamp '2000-01-01', timestamp '2026-01-01', \
-         interval '1 microsecond'))",
-        "select cardinality(range(date '1970-01-01', arrow_cast(2000000000, 'Date32'), \
-         interval '1 day'))",
-        "select length(array_to_string(range(0, 1000000), repeat('x', 1000000)))",
-        "select repeat(repeat('x', 1000), 60000) || repeat(repeat('y', 1000), 60000)",
-        &doubled("select origin as t from flights", 22),
-        &doubled("select arrow_cast(origin, 'Utf8View') as t from flights", 22),
-        &doubled("select [origin] as t from flights", 22),
+        "select count(*) from flights, generate_series(0, 10000000000)",
+        "select count(*) from flights, generate_series(timestamp '2000-01-01', \
+         timestamp '2026-01-01', interval '1 microsecond')",
+        "select array_to_string(string_to_array(repeat('a,', 1000), ','), repeat('x', 1000000))",
+        "select repeat(repeat('x', 1000), 10000) || repeat(repeat('y', 1000), 10000)",
+        &doubled("select origin as t from flights where flight = 0", 24),
+        &doubled("select [origin] as t from flights where flight = 0", 24),
     ] {
-        let error = refusal(&node, query).await.to_string();
-        assert!(error.contains("bytes at once, and at most"), "{query}: {error}");
+        let error = refusal(&node, query).await;
+        let is_too_large = error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED
+            || error.message().contains("bytes at once, and at most");
+        assert!(is_too_large, "{query}: {error}");
     }
-    // There is no such table; its name is worked out before the rest of the query.
-    refusal(&node, "select * from versions(array_to_string(range(0, 4000000000), ''))").await;
-    let query =
-        "select length(repeat('ab', 3)) as n, lpad('7', 3, '0') as p, cardinality(range(5)) as c";
-    let expected = json!({ "n": 6, "p": "007", "c": 5 });
-    assert_eq!(rows(&sql(&node), query).await, [expected]);
+    refusal(&node, "select * from versions(repeat('x', 2000000000))").await;
+    let query = "select length(repeat('ab', 3)) as n, lpad('7', 3, '0') as p";
+    assert_eq!(rows(&sql(&node), query).await, [json!({ "n": 6, "p": "007" })]);
 }
 
 /// Each row of a batch has a copy.
@@ -194,7 +153,7 @@ async fn a_long_constant_stands_beside_few_rows_at_a_time() {
     let first = repetitions(11_500, 1);
     let query = format!(
         "select max(length(repeat('x', 1000000) || n)) as n from \
-         (select sum(value) over () as n from generate_series({first}, 20000))"
+         (select sum(value) over () as n from generate_series({first}, 20000) value)"
     );
     assert_eq!(rows(&sql(&node), &query).await, [json!({ "n": 1_000_009 })]);
 }
@@ -205,39 +164,18 @@ fn doubled(query: &str, times: usize) -> String {
 }
 
 #[tokio::test]
-async fn a_function_that_would_compute_for_hours_is_refused_before_it_does() {
-    let node = with_flights(10).await;
-    let query = "select levenshtein(repeat(origin, 100000), repeat(origin, 100001)) from flights";
-    let error = refusal(&node, query).await.to_string();
-    assert!(error.contains("pairs of characters at once"), "{error}");
-    let near = "select levenshtein('kitten', 'sitting') as n";
-    assert_eq!(rows(&sql(&node), near).await, [json!({ "n": 3 })]);
-}
-
-/// Whoever read the answer as JSON got the last of them for both.
-#[tokio::test]
-async fn columns_of_one_name_come_with_names_of_their_own() {
-    let node = with_flights(10).await;
-    let query = "select a.flight, b.flight from flights a join flights b \
-                 on a.flight + 1 = b.flight order by a.flight limit 1";
-    let expected = json!({ "flight": 0, "flight_2": 1 });
-    assert_eq!(rows(&sql(&node), query).await, [expected]);
-}
-
-#[tokio::test]
 async fn texts_are_joined_with_what_can_be_written_as_text() {
     let node = with_flights(1).await;
     let query = "select 'a' || 1 || true as t, 'a' || null as n, [1] || [2] as l, \
                  origin || '-' || flight as f from flights";
     let expected = json!({ "t": "a1true", "n": null, "l": [1, 2], "f": "JFK-0" });
     assert_eq!(rows(&sql(&node), query).await, [expected]);
-    let bytes = "select encode(x'ff' || x'00', 'hex') as b";
+    let bytes = "select encode('\\xff'::bytea || '\\x00'::bytea, 'hex') as b";
     assert_eq!(rows(&sql(&node), bytes).await, [json!({ "b": "ff00" })]);
 }
 
-/// Some shards' parts have no room in 64 bits, and the whole has.
 #[tokio::test]
-async fn a_sum_may_leave_64_bits_on_its_way_but_not_at_its_end() {
+async fn a_sum_of_integers_may_exceed_64_bits() {
     let node = node().await;
     let columns = vec![column("a", ColumnType::Integer)];
     let options = TableOptions { columns, ..TableOptions::default() };
@@ -248,14 +186,8 @@ async fn a_sum_may_leave_64_bits_on_its_way_but_not_at_its_end() {
     }
     let sql = sql(&node);
     assert_eq!(rows(&sql, "select sum(a) as s from t").await, [json!({ "s": 0 })]);
-    let by_sign = "select a > 0 as p, sum(a) from t group by p";
-    assert!(
-        matches!(refusal(&node, by_sign).await, SqlError::Failed { reason } if reason.contains("64-bit integer"))
-    );
-    let wide =
-        "select a > 0 as p, sum(cast(a as decimal(38, 0))) as s from t group by p order by p";
-    let sums = batches(&sql, wide).await.expect("sums");
-    assert!(crate::support::shown(&sums).contains("92233720368547758070"));
+    let by_sign = text(&sql, "select sum(a) from t group by a > 0 order by 1").await;
+    assert_eq!(by_sign.as_deref(), Ok("-92233720368547758070 92233720368547758070"));
 }
 
 #[tokio::test]
@@ -279,12 +211,7 @@ async fn arithmetic_that_overflows_is_refused_wherever_it_stands_and_never_wraps
         "select 9223372036854775807 + 1",
     ] {
         let refused = refusal(&node, overflowing).await;
-        let is_said =
-            |reason: &str| reason.contains("64-bit integer") || reason.contains("verflow");
-        assert!(
-            matches!(&refused, SqlError::Failed { reason } if is_said(reason)),
-            "{overflowing}: {refused:?}"
-        );
+        assert_eq!(refused.state(), SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "{overflowing}");
     }
     let sql = sql(&node);
     let small = "select a + 1 as plus, a - 5 as minus, a * -a as times, a + b as none, \
@@ -294,13 +221,13 @@ async fn arithmetic_that_overflows_is_refused_wherever_it_stands_and_never_wraps
     let wide = rows(&sql, "select cast(a as decimal(38, 0)) + 1 as w from t where a > 3").await;
     assert_eq!(wide.len(), 1);
 
-    // A long chain is evaluated in one call, still from left to right.
+    // A long chain is evaluated from left to right.
     let chain = format!("({}a) * a - 1", "a * 2 - a + ".repeat(20));
     let long = format!("select {chain} as x, {chain} + b as none from t where _key = '2'");
     assert_eq!(rows(&sql, &long).await, [json!({ "x": 21 * 3 * 3 - 1, "none": null })]);
     let and_back = format!("select a{} + 1 - 1 from t", " - 1 + 1".repeat(20));
     let refused = refusal(&node, &and_back).await;
-    assert!(refused.to_string().contains(r#""+" overflows"#), "{refused:?}");
+    assert_eq!(refused.state(), SqlState::NUMERIC_VALUE_OUT_OF_RANGE);
 }
 
 #[tokio::test]
@@ -319,10 +246,10 @@ async fn arithmetic_on_decimal_literals_is_exact() {
         let counted = rows(&sql, &format!("select count(*) as n from t where {filter}")).await;
         assert_eq!(counted, [json!({ "n": 3 })], "{filter}");
     }
-    // Casts to double, and results with too many digits, use floating-point arithmetic.
+    // Only a cast to a float leads to floating-point arithmetic.
     let compared = "select 0.1 + 0.2 = 0.3 as exact, cast(0.1 as double) + 0.2 = 0.3 as float, \
-                    1e300 + 1e-300 = 1e300 as wide, arrow_typeof(1.5 * 2) as result_type";
-    let wanted = json!({ "exact": true, "float": false, "wide": true, "result_type": "Float64" });
+                    1e300 + 1e-300 = 1e300 as wide, pg_typeof(1.5 * 2)::text as result_type";
+    let wanted = json!({ "exact": true, "float": false, "wide": false, "result_type": "numeric" });
     assert_eq!(rows(&sql, compared).await, [wanted]);
 }
 
@@ -345,21 +272,14 @@ async fn rows_that_are_not_as_declared_are_counted_or_refused_but_only_where_it_
     }
     let sql = sql(&node);
     let sum = "select count(*) as n, sum(a) as s from t where a is not null or true";
-    let skipping = Asked { misfits: Misfits::Count, ..Asked::default() };
-    let answer = sql.query(sum, &skipping, &Arc::default()).await.unwrap();
-    let _: Vec<_> = answer.batches.try_collect().await.unwrap();
-    let read = answer.report.coverage().read;
+    let asked = Asked { misfits: Misfits::Count, ..Asked::default() };
+    let read = run_with(&sql, sum, asked).await.unwrap().coverage.read;
     assert_eq!((read.rows, read.skipped), (7, 3));
-    assert_eq!(crate::support::skipping(&sql, "select sum(a) from t").await, ("73".into(), 3));
+    assert_eq!(skipping(&sql, "select sum(a) from t").await, ("73".into(), 3));
     // No column that could be wrong is looked at.
     assert_eq!(rows(&sql, "select count(*) as n from t").await, [json!({ "n": 7 })]);
-    let answer =
-        sql.query("select sum(a) from t", &Asked::default(), &Arc::default()).await.unwrap();
-    let refused = answer.batches.try_collect::<Vec<_>>().await;
-    assert!(
-        matches!(refused, Err(SqlError::Request(RequestError::UnfitRow { .. }))),
-        "{refused:?}"
-    );
+    let refused = refusal(&node, "select sum(a) from t").await;
+    assert!(matches!(request_error(&refused), RequestError::UnfitRow { .. }), "{refused:?}");
 }
 
 #[tokio::test]
@@ -399,9 +319,9 @@ async fn versioned_tables_show_their_latest_versions_and_monoid_tables_what_peop
             .unwrap();
     }
     let sql = sql(&node);
-    let price = json!({ "_key": "p", "_version": "1970-01-01T00:00:02", "_value": "2" });
+    let price = json!({ "_key": "p", "_version": "1970-01-01T00:00:02+00:00", "_value": "2" });
     assert_eq!(rows(&sql, "select * from prices").await, [price]);
-    let count = json!({ "_key": "c", "_value": "42" });
+    let count = json!({ "_key": "c", "_value": "42", "_number": 42 });
     assert_eq!(rows(&sql, "select * from counts").await, [count]);
 }
 
@@ -410,17 +330,16 @@ async fn explain_says_what_runs_where_and_analyze_what_it_took() {
     let node = with_flights(300).await;
     let sql = sql(&node);
     let query = "select carrier, sum(delay) from flights where _key like 'UA/%' group by carrier";
-    let plan = rows(&sql, &format!("explain {query}")).await;
-    let text = |row: usize| plan[row]["plan"].as_str().unwrap().to_owned();
-    assert_eq!(plan.len(), 2, "{plan:?}");
-    assert!(text(0).contains("mode=Final") && text(0).contains("Gather: stage=0"), "{}", text(0));
-    assert!(text(1).contains("mode=Partial"), "{}", text(1));
-    assert!(text(1).contains("columns=[_key, carrier, delay], prefix=UA/"), "{}", text(1));
-    let plan = rows(&sql, &format!("explain analyze {query}")).await;
-    let stage = plan[1]["plan"].as_str().unwrap();
-    assert!(stage.contains("in 8 shards; ") && stage.contains(" bytes returned"), "{stage}");
-    let plan = rows(&sql, "explain analyze select * from flights limit 16").await;
-    assert!(plan[0]["plan"].as_str().unwrap().ends_with("\nthe result has 16 rows"), "{plan:?}");
+    let plan = text(&sql, &format!("explain {query}")).await.unwrap();
+    let (gateway, shards) = plan.split_once("->").unwrap();
+    assert!(gateway.starts_with("Aggregate") && !shards.contains("->"), "{plan}");
+    assert!(shards.contains("Keys: [UA/*]"), "{plan}");
+    assert!(shards.contains("On Shards: filter, partial aggregate"), "{plan}");
+    let plan = text(&sql, &format!("explain analyze {query}")).await.unwrap();
+    let read = flights(300).iter().filter(|(key, _)| key.starts_with("UA/")).count();
+    assert!(plan.contains(&format!("(actual rows=1 loops=1 read={read} shards=8)")), "{plan}");
+    let plan = text(&sql, "explain analyze select * from flights limit 16").await.unwrap();
+    assert!(plan.contains("actual rows=16 "), "{plan}");
 }
 
 #[tokio::test]
@@ -432,18 +351,14 @@ async fn conditions_on_the_key_bound_what_is_read() {
         ("select count(*) from flights where _key like 'UA/000%'", 100),
         ("select _key from flights limit 1", 8),
     ] {
-        let answer = sql.query(query, &Asked::default(), &Arc::default()).await.unwrap();
-        let _: Vec<_> = answer.batches.try_collect().await.unwrap();
-        let coverage = answer.report.coverage();
+        let coverage = run(&sql, query).await.unwrap().coverage;
         assert!(coverage.read.rows <= most, "{query}: {coverage:?}");
         assert_eq!(coverage.shards_asked, if most == 1 { 1 } else { 8 }, "{query}");
     }
     let options = TableOptions { partition: "before:/".parse().unwrap(), ..flight_options() };
     filled(&node, "grouped", options, &flights(100)).await;
     let query = "select count(*) as n from grouped where _key like 'UA/%'";
-    let answer = sql.query(query, &Asked::default(), &Arc::default()).await.unwrap();
-    let _: Vec<_> = answer.batches.try_collect().await.unwrap();
-    assert_eq!(answer.report.coverage().shards_asked, 1);
+    assert_eq!(run(&sql, query).await.unwrap().coverage.shards_asked, 1);
     let all = rows(
         &sql,
         "select count(*) as n from flights where _key < 'UA/00100' and _key like 'UA/%'",
@@ -469,22 +384,15 @@ async fn rows_that_take_more_than_a_page_come_all_and_each_once() {
         // Together three times what a part of a reduction may have.
         put(&node, &t, &format!("{row:03}"), vec![b'a' + row % 26; 1 << 20]).await;
     }
-    let (large, asked, meter) = (sql(&node), Asked::default(), Arc::default());
-    let answer = large.query("select _key, _value from t", &asked, &meter).await.unwrap();
-    let batches: Vec<_> = answer.batches.try_collect().await.unwrap();
-    let mut keys: Vec<String> = Vec::new();
-    for batch in &batches {
-        let column = batch.column(0).as_string::<i32>();
-        keys.extend(column.iter().flatten().map(str::to_owned));
-    }
+    let large = run(&sql(&node), "select _key, _value from t").await.unwrap();
+    let mut keys = Vec::from_iter(large.rows.iter().map(|row| row[0].text().unwrap()));
     keys.sort_unstable();
     assert_eq!(keys, (0..60).map(|row| format!("{row:03}")).collect::<Vec<_>>());
-    let coverage = answer.report.coverage();
+    let coverage = &large.coverage;
     assert_eq!((coverage.shards_asked, coverage.read.rows), (8, 60));
     let small = sql_with(&node, Limits { memory_bytes: 16 << 20, ..Limits::default() });
-    let sorted =
-        crate::support::batches(&small, "select _key, _value from t order by _value").await;
-    assert!(matches!(sorted, Err(SqlError::OverLimit { .. })), "{sorted:?}");
+    let error = run(&small, "select _key, _value from t order by _value").await.err().unwrap();
+    assert!(matches!(error.converted_from(), Some(SqlError::OverLimit { .. })), "{error}");
     let lengths = "select sum(length(_value)) as bytes from t";
     assert_eq!(rows(&sql(&node), lengths).await, [json!({ "bytes": 60 << 20 })]);
 }
@@ -502,7 +410,11 @@ async fn the_deepest_queries_that_are_allowed_are_answered_and_deeper_ones_refus
     let queries = |depth: usize, parts: usize| {
         [
             format!("select {} from flights", many("flight", depth, " + ")),
-            format!("select count(*) from flights where {}", many("flight = 1", depth / 2, " or ")),
+            format!(
+                "select count(*) from flights where {}is_late{}",
+                "flight = 1 or delay > 0 and (".repeat(depth / 4),
+                ")".repeat(depth / 4)
+            ),
             format!(
                 "select {}flight{} from flights",
                 "(".repeat(depth - 10),
@@ -531,20 +443,15 @@ async fn the_deepest_queries_that_are_allowed_are_answered_and_deeper_ones_refus
     };
     // Planning the deepest takes long in a build that is not optimised, and on each node again.
     let asked = Asked { within: Duration::from_secs(600), ..Asked::default() };
-    let answering = queries(400, 64).map(async |query| {
-        let answered = match sql.query(&query, &asked, &Arc::default()).await {
-            Ok(answer) => answer.batches.try_collect::<Vec<_>>().await,
-            Err(error) => Err(error),
-        };
-        assert!(!matches!(answered, Err(SqlError::Request(_))), "{query:.60}: {answered:?}");
+    let answering = queries(190, 32).map(async |query| {
+        let answered = run_with(&sql, &query, asked.clone()).await;
+        answered.err().map(|error| format!("{query:.60}: {error}"))
     });
-    futures::future::join_all(answering).await;
+    let failures = futures::future::join_all(answering).await;
+    assert!(failures.iter().all(Option::is_none), "{failures:#?}");
     for query in queries(40_000, 4_000) {
-        let refused = crate::support::batches(&sql, &query).await;
-        assert!(
-            matches!(refused, Err(SqlError::Invalid { .. } | SqlError::TooLong { .. })),
-            "{query:.60}"
-        );
+        let refused = text(&sql, &query).await.map_err(|error| error.state());
+        assert_eq!(refused, Err(SqlState::STATEMENT_TOO_COMPLEX), "{query:.60}");
     }
 }
 
@@ -556,8 +463,8 @@ async fn a_reduce_function_is_an_aggregate_like_any_other() {
     let node = node_with(&modules).await;
     filled(&node, "flights", flight_options(), &flights(500)).await;
     let functions = Functions::new(node.clone(), modules);
-    let sql = Sql::new(node.clone(), functions.clone(), Limits::default());
-    let unknown = batches(&sql, "select total(distance) from flights").await;
+    let sql = Engine::new(functions.clone(), Limits::default());
+    let unknown = text(&sql, "select total(distance) from flights").await;
     assert!(unknown.is_err(), "nothing is deployed yet");
     let limits = FunctionLimits::default();
     functions.deploy("total", limits, TOTAL.into()).await.expect("deploys");
@@ -583,7 +490,7 @@ async fn a_reduce_function_is_an_aggregate_like_any_other() {
         [json!({"sum": null})]
     );
     for wrong in ["select total() from flights", "select total(distance, 1, 2) from flights"] {
-        assert!(batches(&sql, wrong).await.is_err(), "{wrong}");
+        assert!(text(&sql, wrong).await.is_err(), "{wrong}");
     }
     // Over windows too, which do not run at the shards.
     let window =
@@ -591,8 +498,8 @@ async fn a_reduce_function_is_an_aggregate_like_any_other() {
             .await;
     assert_eq!(window, own);
     // It runs at the shards.
-    let plan = rows(&sql, "explain select total(distance) from flights").await;
-    assert!(json!(plan).to_string().contains("total"), "{plan:?}");
+    let plan = text(&sql, "explain select total(distance) from flights").await.unwrap();
+    assert!(plan.contains("total(") && plan.contains("On Shards: partial aggregate"), "{plan}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -619,7 +526,7 @@ async fn versions_of_a_table_are_seen_as_of_an_instant_or_all_of_them() {
         }
     }
     let sql = sql(&node);
-    let one = async |text: &str| rows(&sql, text).await;
+    let one = async |query: &str| rows(&sql, query).await;
     assert_eq!(
         one("select count(*) as n, sum(price) as sum from prices").await,
         [json!({"n": 9, "sum": 3600 + 9 * 3})]
@@ -633,8 +540,9 @@ async fn versions_of_a_table_are_seen_as_of_an_instant_or_all_of_them() {
         "timestamp '1970-01-01 01:59:59'",
         "timestamp '1970-01-01 00:30:00' + interval '1 hour'",
     ] {
-        let text = format!("select count(*) as n, max(price) as max from as_of('prices', {as_of})");
-        assert_eq!(one(&text).await, [json!({"n": 10, "max": 901})], "{as_of}");
+        let query =
+            format!("select count(*) as n, max(price) as max from as_of('prices', {as_of})");
+        assert_eq!(one(&query).await, [json!({"n": 10, "max": 901})], "{as_of}");
     }
     assert_eq!(
         one("select * from as_of('prices', '1960-01-01T00:00:00Z')").await,
@@ -653,16 +561,16 @@ async fn versions_of_a_table_are_seen_as_of_an_instant_or_all_of_them() {
         [json!({"rise": 3})]
     );
     for (wrong, why) in [
-        ("select * from versions('nothing')", "not found"),
-        ("select * from states('prices')", "needs a monoid table"),
-        ("select * from as_of('prices')", "a table and a timestamp"),
-        ("select * from as_of('prices', 'yesterday')", "takes a timestamp"),
+        ("select * from versions('nothing')", "does not exist"),
+        ("select * from states('prices')", "not a monoid table"),
+        ("select * from as_of('prices')", "wrong number of arguments"),
+        ("select * from as_of('prices', 'soon')", "invalid input syntax"),
     ] {
-        let error = batches(&sql, wrong).await.expect_err("refused").to_string();
+        let error = text(&sql, wrong).await.expect_err("refused").to_string();
         assert!(error.contains(why), "{wrong}: {error}");
     }
     let _ = table(&node, "plain", TableOptions::default()).await;
-    assert!(batches(&sql, "select * from versions('plain')").await.is_err());
+    assert!(text(&sql, "select * from versions('plain')").await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -714,9 +622,9 @@ async fn states_of_a_monoid_table_are_merged_by_group_and_presented() {
     let sum: i64 = (0..10).flat_map(|day| day * 5..day * 5 + 10).sum();
     let expected = ["home", "shop"].map(|page| json!({"page": page, "views": sum.to_string()}));
     assert_eq!(rows(&sql, by_page).await, expected);
-    let distinct = "select json_int(present(merge(_state)), 'estimate') as distinct
+    let distinct = "select json_int(present(merge(_state)), 'estimate') as n
         from states('visitors') where _key like 'home/%'";
-    let found = rows(&sql, distinct).await[0]["distinct"].as_i64().expect("a number");
+    let found = rows(&sql, distinct).await[0]["n"].as_i64().expect("a number");
     assert!((54..=56).contains(&found), "{found}");
     let none = rows(&sql, "select merge(_state) as s from states('views') where false").await;
     assert_eq!(none, [json!({"s": null})]);

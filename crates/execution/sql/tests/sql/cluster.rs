@@ -8,13 +8,13 @@ use std::time::Instant;
 use breccia_functions::Modules;
 use breccia_node::Node;
 use breccia_shard::reduce::Reductions;
-use breccia_sql::{SqlError, with_stages};
+use breccia_sql::with_stages;
 use breccia_testkit::cluster::Cluster;
 use breccia_testkit::waiting::PATIENCE;
 use breccia_types::Actor;
 use serde_json::{Value, json};
 
-use crate::support::{as_json, batches, filled, flight_options, flights, rows, sql};
+use crate::support::{filled, flight_options, flights, request_error, rows, run, sql};
 
 const ROWS: usize = 300;
 
@@ -48,9 +48,9 @@ const QUERIES: [&str; 4] = [
 
 /// The answer at a node, or `None` if it was a matter of another try.
 async fn answer(node: &Node, query: &str) -> Option<Vec<Value>> {
-    match batches(&sql(node), query).await {
-        Ok(found) => Some(as_json(&found)),
-        Err(SqlError::Request(error)) if error.actor() == Actor::Retry => None,
+    match run(&sql(node), query).await {
+        Ok(found) => Some(found.json()),
+        Err(error) if request_error(&error).actor() == Actor::Retry => None,
         Err(error) => panic!("{query}: {error}"),
     }
 }

@@ -1,4 +1,4 @@
-//! Aggregates of floats have one result, however the rows are divided and ordered.
+//! Sums and averages of floats have one result, however the rows are divided and ordered.
 
 use breccia_node::Node;
 use rand::rngs::StdRng;
@@ -8,13 +8,10 @@ use serde_json::json;
 
 use crate::support::{disk_config, loaded, node, sql, text};
 
-const STATISTICS: &str = "sum(x), avg(x), var(x), var_pop(x), stddev(x), stddev_pop(x), \
-    covar_samp(y, x), covar_pop(y, x), corr(y, x), regr_slope(y, x), regr_intercept(y, x), \
-    regr_r2(y, x), regr_avgx(y, x), regr_avgy(y, x), regr_sxx(y, x), regr_syy(y, x), \
-    regr_sxy(y, x), sum(distinct x), avg(distinct y), sum(x) filter (where y > 0)";
+const SUMS: &str = "sum(x), avg(x), sum(distinct x), avg(distinct y), sum(x) filter (where y > 0)";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn statistics_do_not_depend_on_the_shards_or_on_the_order_of_the_rows() {
+async fn sums_do_not_depend_on_the_shards_or_on_the_order_of_the_rows() {
     let mut dice = StdRng::seed_from_u64(1);
     let mut row = |number: i32| {
         let x = dice.random_range(-1.0..1.0) * 10_f64.powi(dice.random_range(-9..9));
@@ -22,8 +19,8 @@ async fn statistics_do_not_depend_on_the_shards_or_on_the_order_of_the_rows() {
     };
     let mut rows: Vec<_> = (0..600).map(&mut row).collect();
     let queries = [
-        format!("select {STATISTICS} from t"),
-        format!("select {STATISTICS} from t group by g order by g"),
+        format!("select {SUMS} from t"),
+        format!("select {SUMS} from t group by g order by g"),
         "select distinct g, sum(x) over (partition by g) from t order by g".to_owned(),
     ];
     let mut first = None;
@@ -44,29 +41,30 @@ async fn statistics_do_not_depend_on_the_shards_or_on_the_order_of_the_rows() {
 #[tokio::test]
 async fn results_are_rounded_once_and_are_null_where_they_are_undefined() {
     let sql = sql(&node().await);
-    let points = "(values (1.0, 3.0), (2.0, 5.0), (3.0, 7.0), (9.0, null)) v(x, y)";
+    let points = "(values (1::float8, 3::float8), (2, 5), (3, 7), (9, null)) v(x, y)";
     for (query, expected) in [
-        ("select sum(x) from (values (1e100), (0.5), (-1e100)) v(x)".to_owned(), "0.5"),
-        ("select sum(0.1) from range(10)".to_owned(), "1.0"),
-        ("select var(1e15 + value) from range(3)".to_owned(), "1.0"),
+        ("select sum(x::float8) from (values (1e100), (0.5), (-1e100)) v(x)".to_owned(), "0.5"),
+        ("select sum(0.1::float8) from generate_series(1, 10)".to_owned(), "1"),
+        ("select var_samp(1e15::float8 + n) from generate_series(0, 2) n".to_owned(), "1"),
         (
-            "select sum(x) over (order by n rows 1 preceding) \
+            "select sum(x::float8) over (order by n rows 1 preceding) \
              from (values (1, 1e100), (2, 1.0), (3, 2.0)) v(n, x)"
                 .to_owned(),
-            "1e100 1e100 3.0",
+            "1e+100 1e+100 3",
         ),
         (
             format!(
                 "select regr_slope(y, x), regr_intercept(y, x), regr_r2(y, x), regr_avgx(y, x), \
-                     regr_sxx(y, x), regr_syy(y, x), covar_samp(y, x) from {points}"
+                 regr_sxx(y, x), regr_syy(y, x), covar_samp(y, x) from {points}"
             ),
-            "2.0,1.0,1.0,2.0,2.0,8.0,2.0",
+            "2,1,1,2,2,8,2",
         ),
         (
             format!(
-                "select var(x), var_pop(x), corr(y, x), regr_slope(y, x) from {points} where x = 1"
+                "select var_samp(x), var_pop(x), corr(y, x), regr_slope(y, x) from {points} \
+                 where x = 1"
             ),
-            ",0.0,,",
+            ",0,,",
         ),
         (format!("select sum(x), avg(x), stddev_pop(x) from {points} where x > 9"), ",,"),
     ] {

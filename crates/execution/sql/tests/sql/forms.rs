@@ -1,11 +1,10 @@
-//! Subqueries, set operations, repeated column names and JSON arrays.
+//! Subqueries, set operations and JSON arrays.
 
-use breccia_sql::{Sql, SqlError};
 use serde_json::json;
 
-use crate::support::{loaded, node, rows, sql, text, wide_rows};
+use crate::support::{Engine, loaded, node, sql, text, wide_rows};
 
-pub(crate) async fn tables() -> Sql {
+pub(crate) async fn tables() -> Engine {
     let node = node().await;
     let t = json!([[1, "x"], [1, "x"], [2, "y"], [], [], [4, "x"]]);
     let u = json!([[1, "x"], [2], [2, "y"], [], [2, "x"]]);
@@ -25,7 +24,7 @@ pub(crate) async fn tables() -> Sql {
 }
 
 /// Checks the rows of queries, in any order, and reports all differences.
-pub(crate) async fn check(sql: &Sql, cases: &[(&str, &str)]) {
+pub(crate) async fn check(sql: &Engine, cases: &[(&str, &str)]) {
     let mut wrong = Vec::new();
     for (query, expected) in cases {
         let found = text(sql, query).await.map(|rows| {
@@ -40,12 +39,15 @@ pub(crate) async fn check(sql: &Sql, cases: &[(&str, &str)]) {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// Returns the queries of a file, and the results that follow them after `=>`.
+pub(crate) fn recorded(file: &str) -> Vec<(&str, &str)> {
+    let lines: Vec<_> = file.lines().filter(|it| !it.is_empty() && !it.starts_with("--")).collect();
+    lines.chunks(2).map(|it| (it[0], it[1].strip_prefix("  =>").unwrap().trim())).collect()
+}
+
 #[tokio::test]
-async fn subqueries_and_set_operations_agree_with_duckdb() {
-    let lines = include_str!("forms.txt").lines();
-    let lines: Vec<_> = lines.filter(|it| !it.is_empty() && !it.starts_with("--")).collect();
-    let cases = lines.chunks(2).map(|it| (it[0], it[1].strip_prefix("  =>").unwrap().trim()));
-    check(&tables().await, &cases.collect::<Vec<_>>()).await;
+async fn subqueries_and_set_operations_have_their_recorded_answers() {
+    check(&tables().await, &recorded(include_str!("forms.txt"))).await;
 }
 
 #[tokio::test]
@@ -70,38 +72,12 @@ async fn a_scalar_subquery_fails_only_where_several_rows_are_used() {
 }
 
 /// Rejected queries, each with a part of the advice, the rewritten query and its rows.
-const REWRITES: [(&str, &str, &str, &str); 15] = [
-    ("select 2 * 1_000", "without underscores", "select 2 * 1000", "2000"),
+const REWRITES: [(&str, &str, &str, &str); 4] = [
     (
         "select max(x) from posts, unnest(nums) u(x)",
         "json_int_array",
         "select max(x) from posts, unnest(json_int_array(nums, '')) u(x)",
         "10",
-    ),
-    (
-        "select id from posts where array_has(nums, 1.5)",
-        "json_float_array",
-        "select id from posts where array_has(json_float_array(nums, ''), 1.5)",
-        "2",
-    ),
-    (
-        "select string_agg(s, '' order by id), string_agg(s, '' order by s) from u",
-        "its own subquery",
-        "select string_agg(s, '' order by id), (select string_agg(s, '' order by s) from u) from u",
-        "xyx,xxy",
-    ),
-    (
-        "select sum(n) from t, lateral (select (select count(*) from u where a = t.a) n) x",
-        "SELECT list of the LATERAL",
-        "select sum(n) from t, lateral (select t.a, (select count(*) from u where a = t.a) n) x",
-        "5",
-    ),
-    (
-        "select sum((select distinct on (a) id from u where u.a = t.a order by a, id)) from t",
-        "for all rows in a WITH clause",
-        "with w as (select distinct on (a) a, id from u order by a, id)
-         select sum((select id from w where w.a = t.a)) from t",
-        "4",
     ),
     (
         "select id from t where 3 in (select count(*) from u where a = t.a group by rollup(s))",
@@ -118,44 +94,10 @@ const REWRITES: [(&str, &str, &str, &str); 15] = [
         "7",
     ),
     (
-        "select (select max(t.a) from u limit 1) from t",
-        "in a WITH clause",
-        "with w as (select max(a) m from t) select (select m from u limit 1) from w",
-        "4",
-    ),
-    (
-        "select id from t where (select 2) in (select max(a) from u where u.id > t.id + 3)",
-        "in a WITH clause",
-        "with w as (select id, (select 2) x from t)
-         select id from w where x in (select max(a) from u where u.id > w.id + 3)",
-        "1",
-    ),
-    (
-        "select id from t order by id limit (select max(a) from u)",
-        "QUALIFY",
-        "select id from t qualify row_number() over (order by id) <= (select max(a) from u)",
-        "1 2",
-    ),
-    (
         "select unnest(s) from t",
         "json_text_array",
         "select unnest(json_text_array(s, '')) from t",
         "",
-    ),
-    ("select md5(1)", "varchar", "select left(md5(1::varchar), 4)", "c4ca"),
-    (
-        "select bit_or(a) over (order by id rows 1 preceding) from t",
-        "in a subquery",
-        "select (select bit_or(a) from t b where b.id between t.id - 1 and t.id)
-         from t where id < 4",
-        "1 1 3",
-    ),
-    (
-        "select lead(a, 1, id) over (order by id) from u",
-        "CASE WHEN lead(true)",
-        "select id, case when lead(true) over w then lead(a) over w else id end
-         from u window w as (order by id)",
-        "1,2 2,2 3, 4,2 5,5",
     ),
 ];
 
@@ -167,8 +109,6 @@ async fn the_rewrite_that_an_error_suggests_works() {
         assert!(error.contains(advice), "{query}: {error}");
         check(&sql, &[(rewrite, expected)]).await;
     }
-    let error = text(&sql, "delete from t where a = 1").await.unwrap_err();
-    assert!(error.to_string().contains("breccia sql --write"), "{error}");
 }
 
 #[tokio::test]
@@ -187,16 +127,6 @@ async fn nested_subqueries_cannot_multiply_a_plan_without_limit() {
 }
 
 #[tokio::test]
-async fn repeated_columns_get_a_suffix_and_other_names_stay() {
-    let sql = tables().await;
-    let found = rows(&sql, "select a::varchar, a, id as a_1, a from t where id = 3").await;
-    assert_eq!(found, [json!({ "a_2": "2", "a": 2, "a_1": 3, "a_3": 2 })]);
-    assert_eq!(rows(&sql, "select *, a from (select 1 a)").await, [json!({ "a": 1, "a_1": 1 })]);
-    let found = rows(&sql, "select cardinality(l) from (select [7] l)").await;
-    assert_eq!(found, [json!({ "cardinality(l)": 1 })]);
-}
-
-#[tokio::test]
 async fn json_arrays_can_be_searched_and_unnested() {
     let cases = [
         ("select id, unnest(tags) from posts", "1,a 1,b 2, 2,b 2,c\\"),
@@ -204,20 +134,22 @@ async fn json_arrays_can_be_searched_and_unnested() {
         ("select id, g from posts left join unnest(tags) u(g) on g = 'a'", "1,a 2, 3, 4,"),
         ("select id from posts where exists (select 1 from unnest(tags) u(g) where g > 'b')", "2"),
         ("select id from posts where array_has(tags, 'a')", "1"),
-        ("select id from posts p where list_has(p.tags, 'b') and 'a' = any(tags)", "1"),
+        ("select id from posts p where array_has(p.tags, 'b') and 'a' = any(tags)", "1"),
         ("select id from posts where array_has_all(tags, ['b', 'a'])", "1"),
         ("select array_has(nums, 10), array_has(nums, 1) from posts where id = 1", "true,false"),
         ("select 'a' <> all(tags), 'c' <> all(tags) from posts where id = 1", "false,true"),
-        ("select tags[1], p.tags[2], cardinality(nums) from posts p where id = 1", "a,b,2"),
-        ("select s['l'][1] a, s.l[1], x.l[1] from (select {l: [7]} s, [8] l) x", "7,7,8"),
-        ("select s['n'] from (select {n: 7} s)", "7"),
+        (
+            "select tags ->> 0, array_element(p.tags, 2), cardinality(nums) from posts p where id = 1",
+            "a,b,2",
+        ),
+        ("select tags[1] from posts where id = 1", r#""""b""""#),
         ("select id, array_length(tags) from posts", "1,2 2,3 3,0 4,"),
         ("select max(array_max(json_int_array(nums, ''))) from posts", "10"),
-        ("select id, unnest(json_float_array(_value, 'nums')) from posts", "1,10.0 1,9.0 2, 2,1.5"),
+        ("select id, unnest(json_float_array(_value, 'nums')) from posts", "1,10 1,9 2, 2,1.5"),
         ("select id from posts where array_has(json_bool_array(nums, ''), true)", "2"),
         ("select json_int(unnest(json_text_array(_value, 'cart.items')), 'n') from posts", "2"),
         (
-            "select json_int_array('[[1], [2]]', '1')[1], json_int_array('[1,', '') is null",
+            "select (json_int_array('[[1], [2]]', '1'))[1], json_int_array('[1,', '') is null",
             "2,true",
         ),
     ];
@@ -225,18 +157,15 @@ async fn json_arrays_can_be_searched_and_unnested() {
 }
 
 #[tokio::test]
-async fn a_json_array_reserves_its_memory_before_it_is_read() {
+async fn a_json_array_with_too_many_items_is_rejected() {
     let sql = wide_rows(1, 256 << 20).await;
-    let document = "rpad('[' || left(_key, 1), 12000000, ',1')";
+    let document = "rpad('[' || left(_key, 1), 12000000, ',1') || ']'";
     assert_eq!(
         text(&sql, &format!("select octet_length({document}) from t")).await.unwrap(),
-        "12000000"
+        "12000001"
     );
-    let found = text(&sql, &format!("select json_int_array({document}, '')[1] from t")).await;
-    assert!(
-        found.as_ref().is_err_and(|it: &SqlError| it.to_string().contains("memory")),
-        "{found:?}"
-    );
+    let found = text(&sql, &format!("select (json_int_array({document}, ''))[1] from t")).await;
+    assert_eq!(found.unwrap_err().state().as_str(), "54000");
 }
 
 #[tokio::test]

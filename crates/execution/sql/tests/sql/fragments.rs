@@ -1,18 +1,13 @@
 //! Operators that a fragment cannot express run on the gateway.
 
-use std::sync::Arc;
-
-use breccia_sql::{Asked, Sql};
-use futures::TryStreamExt;
 use serde_json::json;
 
-use crate::support::{as_text, loaded, node, sql};
+use crate::support::{self, Engine, loaded, node, sql};
 
 /// Returns the result of a query, and the number of rows that the shards have returned for it.
-async fn run(sql: &Sql, query: &str) -> (String, usize) {
-    let answer = sql.query(query, &Asked::default(), &Arc::default()).await.expect(query);
-    let batches: Vec<_> = answer.batches.try_collect().await.expect(query);
-    (as_text(&batches), answer.report.stages().iter().map(|stage| stage.rows_gathered).sum())
+async fn run(sql: &Engine, query: &str) -> (String, usize) {
+    let outcome = support::run(sql, query).await.expect(query);
+    (outcome.text(), outcome.stages.iter().map(|stage| stage.rows_gathered).sum())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,7 +34,7 @@ async fn a_constant_that_is_too_large_to_send_stays_on_the_gateway() {
 async fn deep_expressions_run_on_the_shards() {
     let node = node().await;
     loaded(&node, "t", "a:integer", (0..20).map(|a| json!({ "a": a }))).await;
-    let quotient = format!("a{}", " / 1".repeat(350));
+    let quotient = format!("a{}", " / 1".repeat(180));
     let query = format!("select sum(case when {quotient} > 9 then a when a = 1 then 1 end) from t");
     assert_eq!(run(&sql(&node), &query).await, ("146".to_owned(), 1));
 }

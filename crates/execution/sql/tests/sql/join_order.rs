@@ -1,21 +1,16 @@
 //! The order of the tables in a query affects neither its result nor its plan.
 
-use std::sync::Arc;
-
 use breccia_node::{Credentials, Node};
-use breccia_sql::{Asked, Sql};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::{AccessMode, Grant, Right};
-use datafusion::datasource::MemTable;
-use datafusion::prelude::{SessionConfig, SessionContext};
-use futures::TryStreamExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
 use crate::lookups::index;
-use crate::support::{as_text, batches, loaded, node, put, sql, text};
+use crate::reference::Reference;
+use crate::support::{self, Engine, loaded, node, put, sql, text};
 
 /// The result of a query, and what each stage has read and returned.
 #[derive(Debug, PartialEq)]
@@ -24,10 +19,10 @@ struct Run {
     stages: Vec<(String, u64, usize)>,
 }
 
-async fn run(sql: &Sql, query: &str) -> Run {
-    let answer = sql.query(query, &Asked::default(), &Arc::default()).await.expect(query);
-    let result = as_text(&answer.batches.try_collect::<Vec<_>>().await.expect(query));
-    let stages = answer.report.stages().into_iter();
+async fn run(sql: &Engine, query: &str) -> Run {
+    let outcome = support::run(sql, query).await.expect(query);
+    let result = outcome.text();
+    let stages = outcome.stages.into_iter();
     let stages = stages.map(|it| (it.table, it.coverage.read.rows, it.rows_gathered)).collect();
     Run { result, stages }
 }
@@ -96,14 +91,14 @@ async fn connected_tables_are_joined_without_a_cross_product() {
         let links = Vec::from_iter((1..count).map(|at| format!("p{} = i{at}", at - 1)));
         let query = format!("select count(*) from {from} where {}", links.join(" and "));
         let plan = text(&sql, &format!("explain {query}")).await.unwrap();
-        assert_eq!(plan.matches("HashJoinExec").count(), count - 1, "{query}\n{plan}");
+        assert_eq!(plan.matches("Hash Cond").count(), count - 1, "{query}\n{plan}");
         assert_eq!(text(&sql, &query).await.unwrap(), "30", "{query}");
     }
     // Nothing reads the columns of c, so its join could become a semi join above the product.
     let query =
         "select max(a.id) from t a cross join t b join t c on c.id = a.id and c.parent = b.id";
     let plan = text(&sql, &format!("explain {query}")).await.unwrap();
-    assert_eq!(plan.matches("HashJoinExec").count(), 2, "{plan}");
+    assert_eq!(plan.matches("Hash Cond").count(), 2, "{plan}");
     assert_eq!(text(&sql, query).await.unwrap(), "29");
 }
 
@@ -140,24 +135,22 @@ fn random_join(dice: &mut StdRng, tables: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reordered_joins_return_what_datafusion_alone_returns() {
+async fn reordered_joins_return_what_the_row_executor_returns() {
     let node = node().await;
     let sql = sql(&node);
     let mut dice = StdRng::seed_from_u64(3);
-    let reference = SessionContext::new_with_config(SessionConfig::new().with_target_partitions(1));
+    let mut reference = Reference::default();
     for (name, rows) in [("a", 5), ("b", 12), ("c", 25)] {
         let mut value = || dice.random_bool(0.9).then_some(dice.random_range(0..7));
         let rows = Vec::from_iter((0..rows).map(|_| json!({ "x": value(), "y": value() })));
-        loaded(&node, name, "x:integer y:integer", rows).await;
-        let all = batches(&sql, &format!("select x, y from {name}")).await.unwrap();
-        let table = MemTable::try_new(all[0].schema(), vec![all]).unwrap();
-        reference.register_table(name, Arc::new(table)).unwrap();
+        let table = loaded(&node, name, "x:integer y:integer", &rows).await;
+        reference.add_values(name, &table.options.columns, rows);
     }
     let mut wrong = Vec::new();
     for tables in [3, 4, 5, 6].repeat(20) {
         let join = random_join(&mut dice, tables);
         let query = format!("select x, y, count(*) from ({join}) j group by 1, 2 order by 1, 2");
-        let expected = as_text(&reference.sql(&query).await.unwrap().collect().await.unwrap());
+        let expected = reference.text(&query);
         let found = text(&sql, &query).await.unwrap_or_else(|error| error.to_string());
         if found != expected {
             wrong.push(format!("{query}\nexpected {expected}\nfound {found}"));
@@ -185,9 +178,9 @@ async fn a_join_on_two_columns_is_not_overestimated_when_a_later_join_starts() {
 const CHAIN: &str = "select count(*) from a, b, c where a.id = b.parent and b.id = c.parent";
 
 /// The tables in the order in which the plan reads them.
-async fn tables_of(sql: &Sql, query: &str) -> String {
+async fn tables_of(sql: &Engine, query: &str) -> String {
     let plan = text(sql, &format!("explain {query}")).await.unwrap();
-    plan.split("table=").skip(1).map(|rest| &rest[..1]).collect()
+    plan.split(" on ").skip(1).map(|rest| &rest[..1]).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -227,8 +220,9 @@ async fn a_plan_does_not_depend_on_rows_that_the_user_may_not_read() {
     let restricted = sql.at(node.asked_by(signed_in));
 
     assert_eq!(tables_of(&sql, CHAIN).await, "abc");
-    assert_eq!(tables_of(&restricted, CHAIN).await, "cba", "a is assumed to be large");
-    assert!(text(&restricted, CHAIN).await.is_err());
+    for query in [CHAIN, &format!("explain {CHAIN}")] {
+        assert_eq!(text(&restricted, query).await.unwrap_err().state().as_str(), "42501");
+    }
     let permitted = format!("{CHAIN} and a._key like '000001%'");
     assert_eq!(tables_of(&restricted, &permitted).await, "abc");
     assert_eq!(text(&restricted, &permitted).await.unwrap(), text(&sql, &permitted).await.unwrap());

@@ -1,37 +1,32 @@
 //! Joins choose their build side, filter the shards and spill, without changing their results.
 
-use std::sync::Arc;
-
 use breccia_node::Node;
-use breccia_sql::{Limits, Sql};
-use datafusion::datasource::MemTable;
-use datafusion::prelude::{SessionConfig, SessionContext};
+use breccia_sql::Limits;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
-use crate::support::{batches, loaded, on_disk, shown, sql, sql_with, text};
+use crate::reference::Reference;
+use crate::support::{Engine, loaded, on_disk, run, sql, sql_with, text};
 
 /// The number of rows of each table, and the number of values of its key `k`.
 const TABLES: [(&str, usize, i64); 3] =
     [("small", 40, 6_000), ("a", 9_000, 6_000), ("b", 7_000, 8_000)];
 const COLUMNS: &str = "id:integer k:integer word:text price:decimal(9,2)";
 
-/// Fills the tables, and returns DataFusion alone with the same rows.
-async fn fill(node: &Node) -> SessionContext {
+/// Fills the tables, and returns a reference with the same rows.
+async fn fill(node: &Node) -> Reference {
     let mut dice = StdRng::seed_from_u64(7);
-    let reference = SessionContext::new_with_config(SessionConfig::new().with_target_partitions(1));
+    let mut reference = Reference::default();
     for (name, rows, keys) in TABLES {
         let row = |id| {
             let k = dice.random_range(0..keys);
             let (word, price) = (format!("w{}", k / 2), format!("{}.5", k % 900));
             json!({ "id": id, "k": dice.random_bool(0.9).then_some(k), "word": word, "price": price })
         };
-        loaded(node, name, COLUMNS, (0..rows).map(row).collect::<Vec<_>>()).await;
-        let all =
-            batches(&sql(node), &format!("select id, k, word, price from {name}")).await.unwrap();
-        let table = MemTable::try_new(all[0].schema(), vec![all]).unwrap();
-        reference.register_table(name, Arc::new(table)).unwrap();
+        let rows = Vec::from_iter((0..rows).map(row));
+        let table = loaded(node, name, COLUMNS, &rows).await;
+        reference.add_values(name, &table.options.columns, rows);
     }
     reference
 }
@@ -55,16 +50,15 @@ fn queries(left: &str, right: &str) -> Vec<String> {
     queries
 }
 
-async fn compare(sql: &Sql, reference: &SessionContext, queries: impl IntoIterator<Item = String>) {
+async fn compare(sql: &Engine, reference: &Reference, queries: impl IntoIterator<Item = String>) {
     for query in queries {
-        let expected = reference.sql(&query).await.unwrap().collect().await.unwrap();
-        let found = batches(sql, &query).await.unwrap_or_else(|error| panic!("{query}: {error}"));
-        assert!(shown(&found) == shown(&expected), "{query}\n{:.900}", shown(&found));
+        let found = text(sql, &query).await.unwrap_or_else(|error| panic!("{query}: {error}"));
+        assert!(found == reference.text(&query), "{query}\n{found:.900}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn swapped_and_filtered_joins_return_what_datafusion_alone_returns() {
+async fn swapped_and_filtered_joins_return_what_the_row_executor_returns() {
     let (node, _data) = on_disk(2).await;
     let (reference, sql) = (fill(&node).await, sql(&node));
     compare(&sql, &reference, [queries("small", "a"), queries("a", "small")].concat()).await;
@@ -91,23 +85,21 @@ async fn swapped_and_filtered_joins_return_what_datafusion_alone_returns() {
     let with_nulls = "select count(*) from small s join a on s.k is not distinct from a.k";
     compare(&sql, &reference, inner.map(outer).into_iter().chain([with_nulls.to_owned()])).await;
 
-    let query = "explain analyze select count(*) from a join small s on a.k = s.k";
-    let plan = text(&sql, query).await.unwrap();
-    assert!(plan.contains("built_on_right=1") && plan.contains("filtered_columns=1"), "{plan}");
-    let returned = plan.split("read 9000 rows").nth(1).and_then(|it| it.split("; ").nth(1));
-    let returned = returned.and_then(|it| it.split(' ').next()?.parse::<usize>().ok());
-    assert!(returned.is_some_and(|rows| rows < 1_200), "{plan}");
+    // Only a join that builds on `small` can filter the shards of `a`.
+    let joined = run(&sql, "select count(*) from a join small s on a.k = s.k").await.unwrap();
+    let large = joined.stages.iter().find(|stage| stage.table == "a").unwrap();
+    assert!(large.coverage.read.rows == 9_000 && large.rows_gathered < 1_200, "{large:?}");
     node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn joins_that_spill_return_what_datafusion_alone_returns() {
+async fn joins_that_spill_return_what_the_row_executor_returns() {
     let (node, _data) = on_disk(8).await;
     let reference = fill(&node).await;
     let sql = sql_with(&node, Limits { memory_bytes: 512 << 10, ..Limits::default() });
     compare(&sql, &reference, queries("a", "b")).await;
     let plan = text(&sql, "explain analyze select count(*) from a join b on a.k = b.k").await;
-    assert!(plan.as_ref().is_ok_and(|plan| plan.contains("spilled_bytes=")), "{plan:?}");
+    assert!(plan.as_ref().is_ok_and(|plan| plan.contains("Spilled Bytes")), "{plan:?}");
     assert_eq!(node.reductions().scratch().map(|scratch| scratch.used_bytes()), Some(0));
     node.shutdown().await;
 }
@@ -117,10 +109,11 @@ async fn sorts_that_spill_leave_memory_for_merging_their_partitions() {
     let (node, _data) = on_disk(8).await;
     let reference = fill(&node).await;
     let query = "select l.id as x, r.id from a l join b r on l.k = r.k order by 2, 1";
+    let expected = reference.text(query);
     // How much the sorts take depends on the limit and on the order in which the shards respond.
     for kibibytes in (512..768).step_by(16) {
         let sql = sql_with(&node, Limits { memory_bytes: kibibytes << 10, ..Limits::default() });
-        compare(&sql, &reference, [query.to_owned()]).await;
+        assert!(text(&sql, query).await.expect(query) == expected, "{kibibytes} KiB");
     }
     node.shutdown().await;
 }

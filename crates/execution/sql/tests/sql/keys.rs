@@ -1,15 +1,9 @@
 //! Conditions on `_key` decide which rows are read, and which permissions a query needs.
 
-use std::sync::Arc;
-
 use breccia_node::{Credentials, Node};
-use breccia_sql::{Asked, Sql, SqlError};
-use breccia_types::reduce::Coverage;
 use breccia_types::{AccessMode, Grant, Right, TableOptions};
-use futures::TryStreamExt;
-use serde_json::{Value, json};
 
-use crate::support::{SHARDS, as_json, on_disk, put, rows, sql, table};
+use crate::support::{Engine, SHARDS, on_disk, put, request_error, rows, run, sql, table, text};
 
 const PREFIXES: [&str; 5] = ["mall/", "secret/", "shop/", "shopXa/", "shop_a/"];
 
@@ -23,12 +17,6 @@ async fn shops() -> (Node, tempfile::TempDir) {
         }
     }
     (node, data)
-}
-
-async fn run(sql: &Sql, query: &str) -> Result<(Vec<Value>, Coverage), SqlError> {
-    let answer = sql.query(query, &Asked::default(), &Arc::default()).await?;
-    let batches: Vec<_> = answer.batches.try_collect().await?;
-    Ok((as_json(&batches), answer.report.coverage()))
 }
 
 /// Conditions within `mall/`, `shop/` and `shop_a/`, and how many rows they match.
@@ -54,7 +42,7 @@ fn conditions() -> Vec<(String, u64)> {
 }
 
 /// Runs each kind of stage with each condition, and compares it with a full scan by `owner`.
-async fn assert_reads_only_matches(owner: &Sql, sql: &Sql) {
+async fn assert_reads_only_matches(owner: &Engine, sql: &Engine) {
     for (condition, count) in conditions() {
         let unbounded = condition.replace("_key", "btrim(_key)");
         for shape in [
@@ -63,15 +51,14 @@ async fn assert_reads_only_matches(owner: &Sql, sql: &Sql) {
             "select _key from t where ? order by _value desc, _key limit 3",
         ] {
             let found = run(sql, &shape.replace('?', &condition)).await;
-            let (found, coverage) =
-                found.unwrap_or_else(|error| panic!("{condition:.80}: {error}"));
+            let found = found.unwrap_or_else(|error| panic!("{condition:.80}: {error}"));
             assert_eq!(
-                found,
+                found.json(),
                 rows(owner, &shape.replace('?', &unbounded)).await,
                 "{condition:.80}"
             );
-            assert_eq!(coverage.read.rows, count, "{shape}: {condition:.80}");
-            assert!(coverage.shards_asked <= SHARDS as usize, "{condition:.80}");
+            assert_eq!(found.coverage.read.rows, count, "{shape}: {condition:.80}");
+            assert!(found.coverage.shards_asked <= SHARDS as usize, "{condition:.80}");
         }
     }
 }
@@ -82,9 +69,9 @@ async fn only_the_keys_that_a_condition_names_are_read() {
     let sql = sql(&node);
     assert_reads_only_matches(&sql, &sql).await;
     let query = "select count(*) from t where _key in ('shop/1', 'mall/2')";
-    assert!(run(&sql, query).await.unwrap().1.shards_asked <= 2);
-    let plan = json!(rows(&sql, &format!("explain {query}")).await).to_string();
-    assert!(plan.contains("reads only the keys [mall/2, shop/1]"), "{plan}");
+    assert!(run(&sql, query).await.unwrap().coverage.shards_asked <= 2);
+    let plan = text(&sql, &format!("explain {query}")).await.unwrap();
+    assert!(plan.contains("Keys: [mall/2, shop/1]"), "{plan}");
     // Neither of these is a condition on the key.
     for (query, count) in [
         ("select * from (select _value as _key from t) where _key in ('1', '2')", 10),
@@ -127,8 +114,7 @@ async fn a_user_may_run_exactly_the_queries_that_their_prefixes_cover() {
     ] {
         for columns in ["*", "count(*)"] {
             let denied = run(&user, &format!("select {columns} from t where {condition}")).await;
-            let Err(SqlError::Request(error)) = denied else { panic!("{condition}: {denied:?}") };
-            assert_eq!(error.code(), "not-permitted", "{condition}");
+            assert_eq!(request_error(&denied.expect_err(condition)).code(), "not-permitted");
         }
     }
     node.shutdown().await;

@@ -1,24 +1,24 @@
 //! An index reduces the rows that a query reads, and never changes its result.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_functions::Modules;
 use breccia_node::{Credentials, IndexState, Node, NodeConfig};
+use breccia_postgres_values::Result;
 use breccia_shard::reduce::Reductions;
-use breccia_sql::{Asked, Sql, SqlError, with_stages};
+use breccia_sql::{Asked, with_stages};
 use breccia_testkit::waiting::PATIENCE;
 use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::reduce::{Misfits, Read};
 use breccia_types::{AccessMode, ColumnType, Grant, Right, TableKind, TableOptions, Timestamp};
 use bytes::Bytes;
-use datafusion::arrow::array::RecordBatch;
-use futures::TryStreamExt;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
-use crate::support::{as_text, column, loaded, on_disk, put, sql, table, text};
+use crate::support::{
+    Engine, column, loaded, on_disk, put, request_error, rows, run_with, sql, table, text,
+};
 
 async fn in_memory(shards: u32) -> Node {
     let mut config = NodeConfig { shards: Some(shards), ..NodeConfig::in_memory() };
@@ -52,13 +52,12 @@ struct Outcome {
     read: Read,
 }
 
-async fn run(sql: &Sql, query: &str, misfits: Misfits) -> Result<Outcome, SqlError> {
-    let answer = sql.query(query, &Asked { misfits, ..Asked::default() }, &Arc::default()).await?;
-    let batches: Vec<_> = answer.batches.try_collect().await?;
-    Ok(Outcome { rows: as_text(&batches), read: answer.report.coverage().read })
+async fn run(sql: &Engine, query: &str, misfits: Misfits) -> Result<Outcome> {
+    let outcome = run_with(sql, query, Asked { misfits, ..Asked::default() }).await?;
+    Ok(Outcome { rows: outcome.text(), read: outcome.coverage.read })
 }
 
-async fn assert_explains(sql: &Sql, query: &str, expected: &str) {
+async fn assert_explains(sql: &Engine, query: &str, expected: &str) {
     let plan = text(sql, &format!("explain analyze {query}")).await.expect(query);
     assert!(plan.contains(expected), "{query}: {plan}");
 }
@@ -170,24 +169,17 @@ async fn an_indexed_table_and_its_twin_return_the_same_rows() {
             node.write(table, write, None).await.expect("writes");
         }
     }
-    let any_path = sql(&node);
-    let full_path = any_path.clone().without_short_path();
+    let sql = sql(&node);
     let queries = std::env::var("LOOKUP_QUERIES").map_or(60, |count| count.parse().unwrap());
     let mut cheaper = 0;
     for _ in 0..queries {
         let query = format!("select _key from indexed {}", generator.clauses());
-        let scanned = run(&full_path, &query.replace("indexed", "twin"), Misfits::Count).await;
+        let scanned = run(&sql, &query.replace("indexed", "twin"), Misfits::Count).await;
         let scanned = scanned.expect(&query);
-        let found = run(&full_path, &query, Misfits::Count).await.expect(&query);
+        let found = run(&sql, &query, Misfits::Count).await.expect(&query);
         assert_eq!(found.rows, scanned.rows, "{query}");
-        let short = run(&any_path, &query, Misfits::Count).await.expect(&query);
-        assert_eq!(short.rows, scanned.rows, "short: {query}");
         if !query.contains("limit") {
-            assert_eq!(
-                [found.read.skipped, short.read.skipped],
-                [scanned.read.skipped; 2],
-                "{query}"
-            );
+            assert_eq!(found.read.skipped, scanned.read.skipped, "{query}");
         }
         cheaper += usize::from(found.read.rows < scanned.read.rows);
     }
@@ -203,7 +195,7 @@ async fn a_page_is_cheap_among_many_equal_values_and_a_large_lookup_scans() {
     let values = (0..2_110).map(|row| json!({ "s": "a", "p": price(row), "f": row }));
     loaded(&node, "t", "s:text p:decimal(9,2) f:float", values).await;
     index(&node, "t", "s,p f").await;
-    let sql = sql(&node).without_short_path();
+    let sql = sql(&node);
     for (clauses, expected, read_max) in [
         ("and (p, _key) > (1.5, '001000') order by p, _key", "001001 001002", 2),
         ("and (p > '1.5' or p = '1.5' and _key > '002098') order by p, _key", "002099 002100", 2),
@@ -217,7 +209,7 @@ async fn a_page_is_cheap_among_many_equal_values_and_a_large_lookup_scans() {
         ("and p > 1.5 order by p, _key", "002100 002101", 2),
         ("order by p nulls first, _key", "002105 002106", 2),
         ("order by p desc, _key desc", "002109 002108", 2),
-        ("and f % 10 = 9 order by p, _key", "000009 000019", 25),
+        ("and f::bigint % 10 = 9 order by p, _key", "000009 000019", 25),
         ("or s <> 'b' order by f desc", "002109 002108", 2),
         ("order by p, f desc", "002099 002098", 2_110),
     ] {
@@ -227,8 +219,8 @@ async fn a_page_is_cheap_among_many_equal_values_and_a_large_lookup_scans() {
         assert!(read.rows <= read_max, "{query}: {read:?}");
     }
     for (query, expected) in [
-        ("select p from t where s = 'a' order by p limit 3", "read 3 rows"),
-        ("select p from t where s = 'a' limit 3", "read 3 rows"),
+        ("select p from t where s = 'a' order by p limit 3", "read=3 "),
+        ("select p from t where s = 'a' limit 3", "read=3 "),
         ("select p from t where s = 'a' and random() < 0.5 limit 3", "on 0 of 1 shards"),
         ("select p from t where s = 'a'", "1 scanned because too many rows match"),
         ("select p from t where p = 2", "first column of an index (s or f)"),
@@ -246,8 +238,7 @@ async fn a_shard_chooses_among_indexes_and_tells_why_it_scans() {
     let value = |row: usize| json!({ "s": "a", "n": row, "m": row, "b": row < 900, "u": long });
     loaded(&node, "t", "s:text n:integer m:integer b:boolean u:text", (0..2_110).map(value)).await;
     index(&node, "t", "s,m n b u").await;
-    let any_path = sql(&node);
-    let full_path = any_path.clone().without_short_path();
+    let sql = sql(&node);
     for (clauses, expected, count) in [
         ("n = 7 and b = true", "7", 1),
         ("s = 'a' and n < 2 order by n", "0 1", 2),
@@ -256,20 +247,18 @@ async fn a_shard_chooses_among_indexes_and_tells_why_it_scans() {
         ("s = 'a' and n >= 2060 order by m limit 2", "2060 2061", 50),
     ] {
         let query = format!("select n from t where {clauses}");
-        for path in [&any_path, &full_path] {
-            let Outcome { rows, read } = run(path, &query, Misfits::Count).await.expect(&query);
-            assert_eq!(rows, expected, "{query}");
-            assert_eq!(read.rows, count, "{query}");
-        }
+        let Outcome { rows, read } = run(&sql, &query, Misfits::Count).await.expect(&query);
+        assert_eq!(rows, expected, "{query}");
+        assert_eq!(read.rows, count, "{query}");
     }
     let cut = format!("u = '{long}y'");
     for (filter, expected) in [
         ("s = 'a' and n < 2", "s,m: 1 range; or n: 1 range (each shard chooses)"),
-        ("s = 'a'", "abandoned, because a shard must scan"),
+        ("s = 'a'", "1 scanned because too many rows match"),
         ("s = 'a' or n = 1", "the same index must serve every branch"),
         (cut.as_str(), "too many texts share their first 256 bytes"),
     ] {
-        assert_explains(&any_path, &format!("select n from t where {filter}"), expected).await;
+        assert_explains(&sql, &format!("select n from t where {filter}"), expected).await;
     }
     node.shutdown().await;
 }
@@ -282,14 +271,13 @@ async fn a_lookup_continues_where_a_shard_has_ended_its_page() {
     let values = (0..1_200).map(|row| format!(r#"{{"a":{},"s":"{filler}"}}"#, row % 10));
     loaded(&node, "t", "a:integer s:text", values).await;
     index(&node, "t", "a").await;
-    let sql = sql(&node).without_short_path();
+    let sql = sql(&node);
     let query = "select _key, s from t where a > 0";
-    let answer = sql.query(query, &Asked::default(), &Arc::default()).await.unwrap();
-    let batches: Vec<RecordBatch> = answer.batches.try_collect().await.unwrap();
-    let keys: Vec<_> = batches.iter().map(|batch| batch.project(&[0]).unwrap()).collect();
+    let found = rows(&sql, query).await;
     let expected = (0..1_200).filter(|row| row % 10 > 0).map(|row| format!("{row:06}"));
-    assert_eq!(as_text(&keys), expected.collect::<Vec<_>>().join(" "));
-    assert_explains(&sql, query, "used the index on 1 of 1 shards read 1080 rows").await;
+    assert!(found.iter().map(|row| row["_key"].clone()).eq(expected.map(Value::from)));
+    assert_explains(&sql, query, "used the index on 1 of 1 shards").await;
+    assert_explains(&sql, query, "read=1080 ").await;
     node.shutdown().await;
 }
 
@@ -299,7 +287,7 @@ async fn joins_and_old_versions_keep_their_results() {
     let columns = vec![column("a", ColumnType::Integer), column("b", ColumnType::Integer)];
     let options = TableOptions { kind: TableKind::Versioned, columns, ..TableOptions::default() };
     let t = table(&node, "t", options).await;
-    let sql = sql(&node).without_short_path();
+    let sql = sql(&node);
     assert_explains(&sql, "select * from t where a = 1", "the table has none").await;
     index(&node, "t", "a,b").await;
     put(&node, &t, "new", r#"{"a":2,"b":1}"#).await;
@@ -318,7 +306,8 @@ async fn joins_and_old_versions_keep_their_results() {
         assert_eq!(run(&sql, query, Misfits::Count).await.expect(query).rows, expected, "{query}");
     }
     for query in ["select count(*) from t where a = 2", "select _version from t where a = 2"] {
-        assert_explains(&sql, query, "a,b: 1 range used the index on 2 of 2 shards").await;
+        assert_explains(&sql, query, "a,b: 1 range\n").await;
+        assert_explains(&sql, query, "used the index on 2 of 2 shards").await;
     }
     node.shutdown().await;
 }
@@ -333,13 +322,15 @@ async fn every_plan_fails_on_an_unfit_row_unless_its_other_columns_rule_it_out()
         r#"{"a":"x","b":2,"c":4}"#,
     ];
     loaded(&node, "t", "a:integer b:integer c:integer", rows).await;
-    let any_path = sql(&node);
-    let full_path = any_path.clone().without_short_path();
+    let sql = sql(&node);
     // The later rounds also find cached columns.
     for definition in ["a", "c", "b,a", "c,b"] {
         for (query, expected) in [
             ("count(*) from t", Ok("4")),
-            ("sum(a), count(*) from t", Err(r#""000003" does not fit: "a" is text"#)),
+            (
+                "sum(a), count(*) from t",
+                Err(r#""000003" does not fit the table's columns: "a" is text"#),
+            ),
             ("sum(a) from t where c < 4", Ok("16")),
             ("b from t where a = 5 and c < 4", Ok("1000")),
             ("b from t where a = 5", Err("000003")),
@@ -352,24 +343,22 @@ async fn every_plan_fails_on_an_unfit_row_unless_its_other_columns_rule_it_out()
             ("b from t where c < 4 order by c desc limit 1", Err("000002")),
             ("b from t limit 4", Err("000002")),
         ] {
-            for path in [&any_path, &full_path] {
-                match (text(path, &format!("select {query}")).await, expected) {
-                    (Ok(rows), Ok(expected)) => assert_eq!(rows, expected, "{query}"),
-                    (Err(error), Err(row)) => assert!(error.to_string().contains(row), "{error}"),
-                    (found, _) => panic!("{query} before the index {definition}: {found:?}"),
-                }
+            match (text(&sql, &format!("select {query}")).await, expected) {
+                (Ok(rows), Ok(expected)) => assert_eq!(rows, expected, "{query}"),
+                (Err(error), Err(row)) => assert!(error.to_string().contains(row), "{error}"),
+                (found, _) => panic!("{query} before the index {definition}: {found:?}"),
             }
         }
         index(&node, "t", definition).await;
     }
-    assert_explains(&full_path, "select b from t where c = 2", "used the index on 1 of 1").await;
+    assert_explains(&sql, "select b from t where c = 2", "used the index on 1 of 1").await;
     // A cached segment is not patched with a row that the filter rules out.
     let t = loaded(&node, "cached", "a:integer b:integer", [r#"{"a":1,"b":1}"#; 300]).await;
     for value in [r#"{"a":1,"b":1}"#, r#"{"a":2,"b":"x"}"#] {
         put(&node, &t, "new", value).await;
-        assert!(text(&any_path, "select sum(b) from cached where a = 1").await.is_ok());
+        assert!(text(&sql, "select sum(b) from cached where a = 1").await.is_ok());
     }
-    assert!(text(&any_path, "select sum(b), sum(a) from cached").await.is_err());
+    assert!(text(&sql, "select sum(b), sum(a) from cached").await.is_err());
     node.shutdown().await;
 }
 
@@ -392,7 +381,6 @@ async fn a_lookup_reads_and_counts_only_permitted_keys() {
     node.access().set_access_mode(AccessMode::Mixed).await.unwrap();
     let credentials = Credentials { user: None, secret: token.secret, from: None };
     let user = sql(&node).at(node.asked_by(node.access().sign_in(credentials).await.unwrap()));
-    let user = user.without_short_path();
     let own = "select _key from t where (_key like '00000%' or _key like '00002%')";
     for (clauses, count) in [("and a = 0 order by _key", 2), ("order by a, _key limit 2", 4)] {
         let found = run(&user, &format!("{own} {clauses}"), Misfits::Count).await.expect(clauses);
@@ -400,6 +388,6 @@ async fn a_lookup_reads_and_counts_only_permitted_keys() {
         assert_eq!([found.read.rows, found.read.skipped], [count, 0], "{clauses}");
     }
     let denied = text(&user, "select _key from t where a = 0").await;
-    assert!(matches!(denied, Err(SqlError::Request(error)) if error.code() == "not-permitted"));
+    assert_eq!(request_error(&denied.unwrap_err()).code(), "not-permitted");
     node.shutdown().await;
 }

@@ -1,20 +1,21 @@
 //! Operators and functions that multiply their input work in small steps, or are rejected beforehand.
 
-use std::sync::Arc;
-
-use breccia_sql::{Asked, Sql, SqlError};
-use breccia_types::RequestError;
-use futures::TryStreamExt;
+use breccia_postgres_values::{Result, SqlState};
+use breccia_sql::Asked;
 use serde_json::json;
 
-use crate::support::{rows, wide_rows};
+use crate::support::{Engine, rows, text, wide_rows};
 
 /// Gives queries the least memory that they ever have.
 const MEMORY: usize = 64 << 20;
 
-async fn count_rows(sql: &Sql, query: &str) -> Result<usize, SqlError> {
-    let answer = sql.query(query, &Asked::default(), &Arc::default()).await?;
-    answer.batches.try_fold(0, async |rows, batch| Ok(rows + batch.num_rows())).await
+async fn count_rows(sql: &Engine, query: &str) -> Result<usize> {
+    let mut answer = sql.query(query, Asked::default()).await?;
+    let mut count = 0;
+    while let Some(rows) = answer.next_rows().await? {
+        count += rows.len();
+    }
+    Ok(count)
 }
 
 fn listed(count: usize, item: impl Fn(usize) -> String) -> String {
@@ -24,45 +25,68 @@ fn listed(count: usize, item: impl Fn(usize) -> String) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_query_that_cannot_fit_is_rejected_with_advice() {
     let sql = wide_rows(20, MEMORY).await;
-    let name = "n".repeat(50_000);
-    let series = "from generate_series(1, 20000)";
-    let doubled = (0..14).fold("_value".to_owned(), |text, _| format!("encode({text}, 'hex')"));
+    let series = "from generate_series(1, 20000) value";
+    let copies = listed(1_600, |at| format!("_value as c{at}"));
+    let mut wrong = Vec::new();
     for query in [
-        "select array_replace_all(array_repeat('a', 10000), 'a', repeat('x', 50000))",
-        "select array_replace_n(array_repeat('a', 10000), 'a', _value, 9999) from t",
-        "select regexp_replace(_value, '(x|y|z|long alternative|.)', repeat('y', 900), 'g') from t",
-        r"select regexp_replace(_value, '(.*)', repeat('\1', 5000)) from t",
-        "select regexp_match(repeat(_value, 10), repeat('(', 200) || '.*' || repeat(')', 200)) from t",
-        "select array_to_string([range(100000)], _value) from t",
-        "select array_to_string(array_resize(['a'], 100000), '', _value) from t",
-        "select array_transform(range(100000), x -> _value) from t",
-        "select array_transform(range(100000), x -> repeat('x', 100000))",
-        "select unnest(range(100000)), _value from t",
-        &format!("select array_repeat(named_struct('{name}', 1), 20000)"),
-        &format!("select {doubled} from t"),
-        &format!("select {} from t", listed(2_000, |at| format!("_value as c{at}"))),
-        &format!("select array_agg(value) over () {series}"),
-        &format!("select string_agg('some text', '') over () {series}"),
+        &format!("select {copies} from t"),
         &format!("select max(case when value = 1 then repeat('x', 50000) end) over () {series}"),
-        "select sum(value) over () from generate_series(1, 100000000)",
-        // One huge row among many small ones.
-        "select array_repeat([repeat('x', n * 100000)], n * 2000) \
-         from (select cast(value = 1 as int) as n from generate_series(1, 8000))",
-        // The wide row comes after the join has chosen its batch size.
-        "select max(a.value + length(b.t)) from generate_series(1, 5000) a join \
-         (select repeat('x', n * 1000000) as t, n from \
-         (select cast(value = 20000 as int) as n from generate_series(1, 20000))) b \
-         on a.value * 0 + 1 = b.n",
+        "select count(*) over (), repeat('x', 1000) || a || b \
+         from generate_series(1, 10000) a, generate_series(1, 10000) b",
     ] {
-        let error = count_rows(&sql, query).await.map_err(RequestError::from);
-        let Err(RequestError::InvalidQuery { reason }) = error else {
-            panic!("{query:.200}: {error:?}");
-        };
-        assert!(reason.contains("more --memory"), "{query:.200}: {reason:.300}");
+        match count_rows(&sql, query).await {
+            Err(error) if error.to_string().contains("more --memory") => {}
+            found => wrong.push(format!("{query:.200}: {found:?}")),
+        }
     }
-    let padded = count_rows(&sql, "select arrow_cast(null, 'FixedSizeBinary(2000000000)')").await;
-    assert!(matches!(padded, Err(SqlError::Invalid { .. })), "{padded:?}");
+    assert!(wrong.is_empty(), "{wrong:#?}");
     assert_eq!(rows(&sql, "select count(*) as n from t").await, [json!({ "n": 20 })]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_function_cannot_multiply_its_input_beyond_the_size_of_a_value() {
+    let sql = wide_rows(20, MEMORY).await;
+    let doubled = (0..14).fold("_value".to_owned(), |it, _| format!("encode({it}::bytea, 'hex')"));
+    let items = "string_to_array(repeat('a,', 10000), ',')";
+    let mut wrong = Vec::new();
+    for expression in [
+        &format!("array_replace({items}, 'a', _value)"),
+        &format!("array_to_string({items}, _value)"),
+        "regexp_replace(_value, '(x|y|z|long alternative|.)', repeat('y', 900), 'g')",
+        r"regexp_replace(_value, '(.*)', repeat('\1', 5000))",
+        "regexp_match(repeat(_value, 20), repeat('(', 12) || '.*' || repeat(')', 12))",
+        &doubled,
+    ] {
+        let limits = [SqlState::PROGRAM_LIMIT_EXCEEDED, SqlState::OUT_OF_MEMORY];
+        match count_rows(&sql, &format!("select {expression} from t")).await {
+            Err(error) if limits.contains(&error.state()) => {}
+            found => wrong.push(format!("{expression:.200}: {found:?}")),
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// All rows at once would exceed the memory.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wide_value_that_is_repeated_is_streamed_or_rejected_with_advice() {
+    let sql = wide_rows(0, MEMORY).await;
+    for (query, expected) in [
+        ("select array_agg(repeat('x', 10000)) over () from generate_series(1, 150)", 150),
+        ("select string_agg('some text', '') over () from generate_series(1, 5000)", 5_000),
+        // The wide row comes after the join has chosen its batch size.
+        (
+            "select a.value, b.t from generate_series(1, 300) a(value) join \
+             (select repeat('x', n * 1000000) as t, n from \
+             (select cast(value = 20000 as int) as n from generate_series(1, 20000) value)) b \
+             on a.value * 0 + 1 = b.n",
+            300,
+        ),
+    ] {
+        match count_rows(&sql, query).await {
+            Ok(count) => assert_eq!(count, expected, "{query}"),
+            Err(error) => assert!(error.message().contains("more --memory"), "{query}: {error}"),
+        }
+    }
 }
 
 /// In batches of 8,192 rows, most of these would take several times the memory that there is.
@@ -70,10 +94,11 @@ async fn a_query_that_cannot_fit_is_rejected_with_advice() {
 async fn wide_rows_are_processed_a_few_at_a_time() {
     let sql = wide_rows(20, MEMORY).await;
     let one = "(select _value, 0 as k from t where _key = '0001')";
-    let many = "(select value * 0 as k, value from generate_series(1, 3000))";
+    let many = "(select value * 0 as k, value from generate_series(1, 3000) value)";
     let long = "(select value, repeat(cast(value % 10 as varchar), 20000) as t \
-                from (select unnest(range(value * 100, value * 100 + 100)) as value from range(2)))";
+                from generate_series(0, 199) value)";
     let copies = listed(60, |at| format!("max(octet_length(substr(_value, {at})))"));
+    let mut wrong = Vec::new();
     for (query, expected) in [
         (format!("select _value, value from {one} a join {many} b on a.k = b.k"), 3_000),
         (format!("select _value, value from {many} b join {one} a on a.k = b.k"), 3_000),
@@ -81,17 +106,19 @@ async fn wide_rows_are_processed_a_few_at_a_time() {
         (format!("select _value, value from {one} a join {many} b on a.k < b.value"), 3_000),
         (format!("select _value, value from {many} b asof join {one} a match_condition (b.value >= a.k)"), 3_000),
         (format!("select * from (select _value, value from {one} a, {many} b limit 9999) where value % 7 > 0"), 2_572),
-        ("select _value, unnest(range(150)) from t".to_owned(), 3_000),
+        ("select _value, generate_series(1, 150) from t".to_owned(), 3_000),
         (format!("select {copies} from t"), 1),
         (format!("select lag(t) over (), first_value(t) over () from {long}"), 200),
-        ("select array_agg(value) over (partition by value / 10) from range(50000)".to_owned(), 50_000),
-        ("select array_agg(value) over (rows 3 preceding) from range(50000)".to_owned(), 50_000),
+        ("select array_agg(value) over (partition by value / 10) from generate_series(1, 50000) value".to_owned(), 50_000),
+        ("select array_agg(value) over (rows 3 preceding) from generate_series(1, 50000) value".to_owned(), 50_000),
         // The worst case would not fit, but few items or characters match.
-        ("select array_replace_all(string_to_array(repeat('a,', 5000) || 'b', ','), 'b', _value) from t".to_owned(), 20),
+        ("select array_replace(string_to_array(repeat('a,', 5000) || 'b', ','), 'b', _value) from t".to_owned(), 20),
         ("select regexp_replace(_value, '^0', repeat('y', 5000), 'g') from t".to_owned(), 20),
     ] {
-        assert_eq!(count_rows(&sql, &query).await, Ok(expected), "{query:.200}");
+        let found = count_rows(&sql, &query).await;
+        wrong.extend((found != Ok(expected)).then(|| format!("{query:.200}: {found:?}")));
     }
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[tokio::test]
@@ -103,14 +130,13 @@ async fn a_recursive_query_runs_its_joins_again_in_each_round() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plan_that_would_double_at_each_step_is_rejected() {
+async fn a_plan_does_not_double_at_each_step_of_a_chain() {
     let sql = wide_rows(1, MEMORY).await;
     let step = |at| format!("a{} as (select a.n from a{at} a join a{at} b on a.n = b.n)", at + 1);
     for query in [
         format!("with a0 as (select _key n from t), {} select * from a30", listed(30, step)),
-        format!("select {}_value{} from t", "coalesce(".repeat(22), ", _key)".repeat(22)),
+        format!("select {}_key{} from t", "coalesce(".repeat(22), ", _value)".repeat(22)),
     ] {
-        let error = count_rows(&sql, &query).await.expect_err(&query);
-        assert!(error.to_string().contains("the query is too complex"), "{error}");
+        assert_eq!(text(&sql, &query).await.as_deref(), Ok("0000"), "{query}");
     }
 }

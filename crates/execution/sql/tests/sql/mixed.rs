@@ -1,4 +1,4 @@
-//! Numbers among texts in one column. DuckDB has no such columns, and refuses `size = 42` there.
+//! Numbers among texts in one `json` column.
 
 use breccia_types::{ColumnType, TableOptions};
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::support::{column, filled, node, rows, sql};
 
 #[tokio::test]
-async fn a_number_is_found_among_texts_and_equals_none_that_is_no_number() {
+async fn a_number_differs_from_its_text_unless_both_are_read_as_text() {
     let node = node().await;
     let columns = vec![column("size", ColumnType::Json)];
     let options = TableOptions { columns, ..TableOptions::default() };
@@ -16,15 +16,17 @@ async fn a_number_is_found_among_texts_and_equals_none_that_is_no_number() {
     filled(&node, "t", options, &sizes).await;
     let sql = sql(&node);
     for (condition, expected) in [
-        ("size = 42", "02"),
-        ("42 = size", "02"),
-        ("size = 7.5", "4"),
-        ("size <> 42", "14"),
-        ("not (size = 42)", "14"),
-        ("size is distinct from 42", "134"),
-        ("size in (42, 7)", "02"),
-        ("size in (42, 7.5)", "024"),
-        ("size not in (42, 7.5)", "1"),
+        ("size = '42'", "0"),
+        ("'42' = size", "0"),
+        (r#"size = '"42"'"#, "2"),
+        ("size = '7.50'", "4"),
+        ("size <> '42'", "124"),
+        ("not (size = '42')", "124"),
+        ("size is distinct from '42'", "1234"),
+        ("size in ('42', '7')", "0"),
+        ("size not in ('42', '7.5')", "12"),
+        ("json_text(size, '') = '42'", "02"),
+        ("json_float(size, '') in (42, 7.5)", "04"),
     ] {
         let query = format!("select _key from t where {condition} order by _key");
         let found = rows(&sql, &query).await;

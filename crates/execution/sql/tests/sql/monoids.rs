@@ -6,7 +6,7 @@ use breccia_types::{ColumnType, TableKind, TableOptions};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use crate::support::{batches, column, node, put, rows, sql, table};
+use crate::support::{column, node, put, rows, run, sql, table};
 
 async fn merged(node: &Node, name: &str, monoid: &str, operands: &[(&'static str, &str)]) {
     let monoid: Monoid = monoid.parse().expect("a monoid");
@@ -20,7 +20,7 @@ async fn merged(node: &Node, name: &str, monoid: &str, operands: &[(&'static str
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_counter_sorts_as_a_number_and_other_queries_keep_their_meaning() {
+async fn a_counter_sorts_as_a_number_and_has_a_typed_column() {
     let node = node().await;
     merged(&node, "n", "count", &[("a", "9"), ("b", "10")]).await;
     merged(&node, "f", "max:f64", &[("a", "9.5"), ("b", "inf")]).await;
@@ -30,13 +30,13 @@ async fn a_counter_sorts_as_a_number_and_other_queries_keep_their_meaning() {
         ("select _key from f order by _number desc limit 1", json!({"_key": "b"})),
         ("select sum(_number) as _number from n", json!({"_number": 19})),
         ("select min(n._number + f._number) s from n join f using (_key)", json!({"s": 18.5})),
-        ("select * from n where _key = 'a'", json!({"_key": "a", "_value": "9"})),
-        ("select length(_key) _number from n group by _number", json!({"_number": 1})),
+        ("select * from n where _key = 'a'", json!({"_key": "a", "_value": "9", "_number": 9})),
+        ("select length(_key) _number from n group by 1", json!({"_number": 1})),
     ] {
         assert_eq!(rows(&sql, query).await, [expected], "{query}");
     }
-    let error = batches(&sql, "select _p50 from n").await.expect_err("is rejected");
-    assert!(error.to_string().contains("No field named _p50"), "{error}");
+    let error = run(&sql, "select _p50 from n").await.expect_err("is rejected");
+    assert!(error.to_string().contains(r#"column "_p50" does not exist"#), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -52,7 +52,13 @@ async fn every_number_in_a_readable_form_is_a_column() {
         let fields = expected.as_object().expect("an object").keys();
         let columns: Vec<_> = fields.map(|field| format!("_{field} as {field}")).collect();
         let query = format!("select {} from {name}", columns.join(", "));
-        assert_eq!(rows(&sql, &query).await, [expected], "{query}");
+        // A whole float has a fraction only in the readable form.
+        let numbers = |row: &Value| {
+            let fields = row.as_object().expect("an object").iter();
+            Vec::from_iter(fields.map(|(name, it)| (name.clone(), it.as_f64().expect("a number"))))
+        };
+        let found = Vec::from_iter(rows(&sql, &query).await.iter().map(numbers));
+        assert_eq!(found, [numbers(&expected)], "{query}");
     }
 }
 

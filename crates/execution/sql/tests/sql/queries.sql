@@ -59,7 +59,7 @@ select _key, distance from flights order by distance desc, _key limit 10 offset 
 select _key, time from flights where origin = 'JFK' order by time, _key limit 3
 select _key, delay * 2 as twice from flights where delay is not null order by twice desc, _key limit 4
 select * from (select _key, delay from flights order by delay desc nulls last, _key limit 10) as best order by _key
-select count(*) from (select * from flights limit 17) as some
+select count(*) from (select * from flights limit 17) as few
 select carrier, count(*) as n from flights group by carrier order by n desc, carrier limit 2
 select _key from flights order by _key limit 0
 -- Dates
@@ -67,7 +67,7 @@ select count(*) from flights where time >= timestamp '2013-06-01 00:00:00'
 select _key from flights where time between '2013-02-01' and '2013-02-03' order by _key
 select date_part('month', time) as m, count(*) from flights where date_part('day', time) < 5 group by m order by m
 select max(time) - min(time) from flights
-select to_char(min(time), '%Y-%m-%d') from flights
+select to_char(min(time), 'YYYY-MM-DD') from flights
 -- Nulls
 select delay is null as missing, count(*) from flights group by missing order by missing
 select count(*) from flights where tail is null or delay is null

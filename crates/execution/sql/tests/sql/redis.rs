@@ -4,7 +4,7 @@ use breccia_node::{ImportedPart, Node};
 use breccia_types::{Table, Timestamp};
 use serde_json::{Value, json};
 
-use crate::support::{batches, node, on_disk, put, rows, skipping, sql, text};
+use crate::support::{loaded, node, on_disk, put, rows, skipping, sql, text};
 
 async fn store(node: &Node, table: &Table, key: &str, kind: &str, members: &[Value]) {
     let version = Timestamp::from_micros(7);
@@ -38,7 +38,10 @@ async fn collections_are_rows_with_a_type_and_have_a_row_for_each_member() {
     assert_eq!(all, [json!({"_key": "s", "_value": set, "_type": "set"})]);
     let query = "select * from members('redis') order by 1";
     let error = text(&sql, query).await.expect_err("a value is binary").to_string();
-    assert!(error.contains(r#"row "h" does not fit: _value is not valid UTF-8"#), "{error}");
+    assert!(
+        error.contains(r#"row "h" does not fit the table's columns: _value is not valid UTF-8"#),
+        "{error}"
+    );
     let (members, _) = skipping(&sql, query).await;
     assert_eq!(
         members,
@@ -49,8 +52,9 @@ async fn collections_are_rows_with_a_type_and_have_a_row_for_each_member() {
     assert_eq!(text(&sql, count).await.expect("runs"), "3");
     store(&node, &table, "s", "set", &[json!({"member": "n"})]).await;
     assert_eq!(text(&sql, "select count(_member) from members('redis')").await.expect("runs"), "7");
-    let error = batches(&sql, "select * from members('flights')").await.expect_err("is rejected");
-    assert!(error.to_string().contains("table of a Redis database"), "{error}");
+    loaded(&node, "plain", "", ["1"]).await;
+    let error = text(&sql, "select * from members('plain')").await.expect_err("is rejected");
+    assert!(error.to_string().contains("is not a Redis database"), "{error}");
 }
 
 #[tokio::test]
@@ -75,7 +79,7 @@ async fn a_collection_that_exceeds_a_page_is_returned_once_and_whole() {
     for (query, want) in [
         (r#"select count(*) from "redis:3""#, "4"),
         ("select count(*) from members('redis')", "0"),
-        ("select sum(_score) from members('redis:3')", "40495500.0"),
+        ("select sum(_score) from members('redis:3')", "40495500"),
         ("select max(cast(_member as bigint)) from members('redis:3') where _key = 'list'", "8999"),
         ("select _member from members('redis:3') where _key = 'stream' limit 2", "1-0 1-1"),
         (r#"select count(*) from members('redis:3') join "redis:3" using (_key)"#, "36000"),

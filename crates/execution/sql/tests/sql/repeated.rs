@@ -3,7 +3,7 @@
 use breccia_types::{ColumnType, TableOptions};
 use serde_json::json;
 
-use crate::support::{batches, column, filled, on_disk, put, rows, sql};
+use crate::support::{column, filled, on_disk, put, rows, run, sql, text};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_rows_that_do_not_fit_and_other_types_are_seen() {
@@ -40,13 +40,13 @@ async fn writes_rows_that_do_not_fit_and_other_types_are_seen() {
     assert_thrice(sum, json!(199_990_005)).await;
     assert_thrice(count, json!(20_001)).await;
     assert_eq!(node.count(&table).await, Ok(20_001));
-    let of_both = || batches(&sql, "select sum(n), count(word) from t");
+    let of_both = || text(&sql, "select sum(n), count(word) from t");
     let first = format!("{:?}", of_both().await);
     assert_eq!(format!("{:?}", of_both().await), first);
     assert_thrice(sum, json!(199_990_005)).await;
 
     node.catalog().describe_columns("t", vec![column("n", ColumnType::Json)], None).await.unwrap();
-    assert_thrice("select max(length(n)) as a from t", json!(5)).await;
+    assert_thrice("select max(length(n::text)) as a from t", json!(5)).await;
     node.shutdown().await;
 }
 
@@ -64,8 +64,8 @@ async fn long_rows_of_a_segment_that_has_grown_come_in_pages() {
         ("select repeat(_key, 1000) from t", 16_000),
         ("select repeat(_key, 2000) from t where _key not like '%7'", 14_400),
     ] {
-        let found = batches(&sql, query).await.unwrap();
-        assert_eq!(found.iter().map(|batch| batch.num_rows()).sum::<usize>(), count, "{query}");
+        let found = run(&sql, query).await.unwrap();
+        assert_eq!(found.rows.len(), count, "{query}");
     }
     node.shutdown().await;
 }

@@ -3,7 +3,7 @@
 use breccia_types::{Partition, TableOptions};
 use serde_json::json;
 
-use crate::forms::check;
+use crate::forms::{check, recorded};
 use crate::support::{filled, loaded, node, sql, text};
 
 #[tokio::test]
@@ -31,7 +31,5 @@ async fn a_random_value_is_drawn_once_for_each_row_of_its_clause() {
     let node = node().await;
     let rows = (0..400).map(|id| json!({ "id": id, "k": id % 100 }));
     loaded(&node, "t", "id:integer k:integer", rows).await;
-    let lines: Vec<_> = include_str!("samples.txt").lines().collect();
-    let cases = lines.chunks(2).map(|it| (it[0], it[1].strip_prefix("  => ").unwrap()));
-    check(&sql(&node), &cases.collect::<Vec<_>>()).await;
+    check(&sql(&node), &recorded(include_str!("samples.txt"))).await;
 }

@@ -1,38 +1,39 @@
 //! Results that are not being read hold up no other query.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_sql::{Answer, Asked, Limits, Sql, SqlError};
+use breccia_postgres_values::Result;
+use breccia_sql::postgres::error_of;
+use breccia_sql::{Asked, Limits, SqlError};
 use breccia_testkit::cluster::split_all;
 use breccia_testkit::waiting::PATIENCE;
 use breccia_types::TableOptions;
 use bytes::Bytes;
+use futures::TryStreamExt;
 use futures::future::join_all;
-use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
 
-use crate::support::{node, put, rows, sql_with, table, wide_rows};
+use crate::support::{Answer, Engine, node, put, rows, sql_with, table, wide_rows};
 
 const ROWS: usize = 200;
 
 /// Starts a query, and reads its first batch. Returns the rest, and how many rows were read.
-async fn begin(sql: &Sql, query: &str) -> (Answer, usize) {
+async fn begin(sql: &Engine, query: &str) -> (Answer, usize) {
     let asked = Asked { within: PATIENCE, ..Asked::default() };
-    let mut answer = sql.query(query, &asked, &Arc::default()).await.expect("starts");
-    let first = answer.batches.next().await.expect("has rows").expect("reads");
-    (answer, first.num_rows())
+    let mut answer = sql.query(query, asked).await.expect("translates");
+    let first = answer.next_rows().await.expect("reads").expect("has rows");
+    (answer, first.len())
 }
 
-async fn finish((answer, read): (Answer, usize)) -> Result<usize, SqlError> {
-    let count = async |read, batch: datafusion::arrow::array::RecordBatch| {
-        assert!(batch.num_rows() <= 10, "a batch has about 1 MiB");
-        Ok(read + batch.num_rows())
-    };
-    answer.batches.try_fold(read, count).await
+async fn finish((mut answer, mut read): (Answer, usize)) -> Result<usize> {
+    while let Some(rows) = answer.next_rows().await? {
+        assert!(rows.len() <= 10, "a batch has about 1 MiB");
+        read += rows.len();
+    }
+    Ok(read)
 }
 
-async fn assert_others_run(sql: &Sql) {
+async fn assert_others_run(sql: &Engine) {
     assert_eq!(rows(sql, "select 1 as n").await, [json!({ "n": 1 })]);
     assert_eq!(rows(sql, "select count(*) as n from t").await, [json!({ "n": ROWS })]);
     assert_eq!(rows(sql, "select * from t where _key = '0007'").await.len(), 1);
@@ -62,7 +63,7 @@ async fn the_longest_unread_sort_is_cancelled_when_its_memory_is_needed() {
     }
     assert_others_run(&sql).await;
     assert_eq!(finish(unread.pop().unwrap()).await, Ok(ROWS));
-    assert_eq!(finish(unread.remove(0)).await, Err(SqlError::Cancelled));
+    assert_eq!(finish(unread.remove(0)).await, Err(error_of(SqlError::Cancelled)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,7 +79,7 @@ async fn an_unread_buffer_is_cancelled_when_its_memory_is_needed() {
     let chunk = Bytes::from(vec![0; 1 << 20]);
     let mut unread = Vec::new();
     for _ in 0..5 {
-        let mut buffer = sql.buffer(Duration::from_secs(60));
+        let mut buffer = sql.sql.buffer(Duration::from_secs(60));
         for _ in 0..30 {
             buffer.push(chunk.clone()).await.expect("gets memory");
         }
@@ -90,11 +91,9 @@ async fn an_unread_buffer_is_cancelled_when_its_memory_is_needed() {
     let read = unread.into_iter().map(|chunks| chunks.try_collect::<Vec<_>>());
     let lengths: Vec<_> =
         join_all(read).await.into_iter().map(|it| it.map(|it| it.len())).collect();
-    assert!(lengths.contains(&Err(SqlError::Cancelled)), "{lengths:?}");
-    assert!(
-        lengths.iter().all(|it| matches!(it, Ok(30) | Err(SqlError::Cancelled))),
-        "{lengths:?}"
-    );
+    let cancelled = Err(error_of(SqlError::Cancelled));
+    assert!(lengths.contains(&cancelled), "{lengths:?}");
+    assert!(lengths.iter().all(|it| *it == Ok(30) || *it == cancelled), "{lengths:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,27 +4,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::{Consistency, Node};
-use breccia_sql::{Answer, Asked, Sql, SqlError};
+use breccia_postgres_values::Result;
+use breccia_sql::Asked;
 use breccia_testkit::cluster::{split_all, trimmed};
 use breccia_testkit::phases::{Phased, keys_apart, transfer};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::Actor;
-use futures::TryStreamExt;
+use futures::stream::{self, StreamExt};
 use serde_json::{Value, json};
+use tokio::task::JoinHandle;
 
 use crate::cluster::cluster_with;
-use crate::support::{as_json, loaded, on_disk, put, sql, text};
+use crate::support::{Answer, Engine, Outcome, loaded, on_disk, put, request_error, sql, text};
 
 /// The recursion scans the table for each step, and stays only one batch ahead of the client.
-const STEPS: &str = "with recursive r as (select 0 as step, 0 as total union all select step + 1, \
+const STEPS: &str = "with recursive r as (select 0 as step, 0::numeric as total union all select step + 1, \
                      s from r, (select sum(n) as s from t) where step < 8) select total from r";
 
-async fn start(sql: &Sql, query: &str) -> Answer {
-    sql.query(query, &Asked::default(), &Arc::default()).await.expect("starts")
+/// Runs a query up to its first rows, which remain part of the answer.
+async fn start(sql: &Engine, query: &str) -> Answer {
+    let mut answer = sql.query(query, Asked::default()).await.expect("translates");
+    let first = answer.events.next().await.expect("has rows").expect("starts");
+    Answer { events: stream::iter([Ok(first)]).chain(answer.events).boxed(), ..answer }
 }
 
-async fn rest(answer: &mut Answer) -> Result<Vec<Value>, SqlError> {
-    Ok(as_json(&answer.batches.as_mut().try_collect::<Vec<_>>().await?))
+/// Runs a query that returns no rows for now, and waits until it has read some.
+async fn start_silent(sql: &Engine, query: &str) -> JoinHandle<Result<Outcome>> {
+    let answer = sql.query(query, Asked::default()).await.expect("translates");
+    let report = answer.report.clone();
+    let running = tokio::spawn(answer.finish());
+    wait_until("the query reads", async || report.coverage().read.rows > 0).await;
+    running
+}
+
+async fn rest(answer: Answer) -> Result<Vec<Value>> {
+    Ok(answer.finish().await?.json())
 }
 
 async fn released(nodes: &[Node]) {
@@ -68,12 +82,12 @@ async fn later_pages_ignore_writes_and_the_columns_that_newer_queries_have_cache
     let t = loaded(&node, "t", "n:integer pad:text", vec![row; 800]).await;
     let (sql, sum) = (sql(&node), "select sum(n), count(pad) from t");
     assert_eq!(text(&sql, sum).await.as_deref(), Ok("800,800"));
-    let mut old = start(&sql, "select n, pad from t").await;
+    let old = start(&sql, "select n, pad from t").await;
     for key in ["000700", "new"] {
         put(&node, &t, key, r#"{"n": 2}"#).await;
     }
     assert_eq!(text(&sql, sum).await.as_deref(), Ok("803,799"));
-    let rows = rest(&mut old).await.unwrap();
+    let rows = rest(old).await.unwrap();
     assert!(rows.len() == 800 && rows.iter().all(|row| row["n"] == 1));
     assert_eq!(text(&sql, sum).await.as_deref(), Ok("803,799"));
     node.shutdown().await;
@@ -88,7 +102,7 @@ async fn snapshots_outlast_new_leaders_and_splits_and_end_with_their_queries() {
         text(&of_replicas, "select sum(n) from t").await.as_deref() == Ok("40")
     })
     .await;
-    let mut answers = [start(&sql, STEPS).await, start(&of_replicas, STEPS).await];
+    let answers = [start(&sql, STEPS).await, start(&of_replicas, STEPS).await];
     let canceled = start(&sql, STEPS).await;
     put(node, &node.table("t").await.unwrap(), "new", r#"{"n": 1}"#).await;
     cluster.nodes[0].cluster().hand_over().await;
@@ -97,7 +111,7 @@ async fn snapshots_outlast_new_leaders_and_splits_and_end_with_their_queries() {
     assert!(
         cluster.nodes.iter().map(|node| node.reductions().held_snapshots()).sum::<usize>() >= 12
     );
-    for answer in &mut answers {
+    for answer in answers {
         assert_eq!(rest(answer).await.unwrap()[1..], vec![json!({ "total": 40 }); 8]);
     }
     drop(canceled);
@@ -115,26 +129,27 @@ async fn a_query_that_loses_a_snapshot_starts_again_unless_it_has_returned_rows(
     let consistent = sql(&node).consistent();
     let sql = sql(&node);
     // With its first snapshots, this query would never end.
-    let until_written = "with recursive r as (select 0 as total union all select s from r, \
+    let until_written = "with recursive r as (select 0::numeric as total union all select s from r, \
                          (select sum(n) as s from t) where total < 41) select max(total) as n from r";
-    let (mut begun, mut silent) = (start(&sql, STEPS).await, start(&sql, until_written).await);
-    begun.batches.try_next().await.unwrap();
-    let until_decided = "with recursive r as (select 0 as total union all select s from r, \
+    let (begun, silent) = (start(&sql, STEPS).await, start_silent(&sql, until_written).await);
+    let until_decided = "with recursive r as (select 0::bigint as total union all select s from r, \
                          (select count(n) as s from pairs) where total < 2) \
                          select max(total) as n from r";
-    let mut whole = start(&consistent, until_decided).await;
+    let whole = start_silent(&consistent, until_decided).await;
     let keys = keys_apart(&node, &pairs, "key");
     Phased::prepare(&node, transfer(&[Arc::clone(&pairs), pairs], &keys, 1)).await.decide().await;
     put(&node, &node.table("t").await.unwrap(), "new", r#"{"n": 1}"#).await;
     cluster.nodes.sort_by_key(|node| node.reductions().held_snapshots());
     cluster.nodes.remove(1).shutdown().await;
-    let (begun, restarted, whole) =
-        tokio::join!(rest(&mut begun), rest(&mut silent), rest(&mut whole));
-    assert_eq!(whole, Ok(vec![json!({ "n": 3 })]), "a query remains consistent when it restarts");
-    let Err(SqlError::Request(error)) = begun else { panic!("{begun:?}") };
+    let (begun, restarted, whole) = tokio::join!(rest(begun), silent, whole);
+    let whole = whole.unwrap().unwrap().text();
+    assert_eq!(whole, "3", "a query remains consistent when it restarts");
+    let error = begun.unwrap_err();
+    let error = request_error(&error);
     assert!(error.actor() == Actor::Retry && error.to_string().ends_with("run the query again"));
-    assert_eq!(restarted, Ok(vec![json!({ "n": 41 })]));
-    assert_eq!(silent.report.coverage().read.rows % 41, 0, "only the last attempt is reported");
+    let restarted = restarted.unwrap().unwrap();
+    assert_eq!(restarted.text(), "41");
+    assert_eq!(restarted.coverage.read.rows % 41, 0, "only the last attempt is reported");
     cluster.nodes.push(node);
     released(&cluster.nodes).await;
     cluster.shut_down().await;

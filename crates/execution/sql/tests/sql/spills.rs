@@ -1,25 +1,25 @@
 //! Queries that exceed their memory, their disk space, or the default deadline.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::{Node, NodeConfig};
-use breccia_sql::{Asked, Limits, Sql};
+use breccia_sql::{Asked, Limits};
 use breccia_testkit::waiting::wait_until;
-use futures::TryStreamExt;
 use serde_json::json;
 
 use crate::support::{
-    as_json, disk_config, loaded, on_disk, rows, scratch_files, sql, sql_with, text,
+    Engine, disk_config, loaded, on_disk, rows, run_with, scratch_files, sql, sql_with, text,
 };
 
 const LIMITS: Limits = Limits { memory_bytes: 4 << 20, queries_at_once: 4 };
+/// The numbers below 300,000, from a series that is short enough to leave memory for the operators.
+const NUMBERS: &str = "with numbers as not materialized (select (high * 500 + low)::bigint as value \
+                       from generate_series(0, 599) high, generate_series(0, 499) low)";
 const SORT: &str = "select sum(rank * (value % 7)) from (select value, row_number() over \
-                    (order by value * 7919 % 300007) as rank from range(300000))";
+                    (order by value * 7919 % 300007) as rank from numbers)";
 const GROUPS: &str = "select count(*), sum(total) from (select value % 150000 as g, \
-                      sum(value * 0.5) as total from range(300000) group by g)";
-const JOIN: &str =
-    "select count(*) from range(300000) a join range(300000) b on a.value = b.value * 2";
+                      sum(value * 0.5) as total from numbers group by g)";
+const JOIN: &str = "select count(*) from numbers a join numbers b on a.value = b.value * 2";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sorts_groups_and_joins_spill_within_the_disk_budget_and_fail_clearly_beyond_it() {
@@ -29,6 +29,7 @@ async fn sorts_groups_and_joins_spill_within_the_disk_budget_and_fail_clearly_be
         let node = Node::open(config).await.unwrap();
         let (short, ample) = (sql_with(&node, LIMITS), sql(&node));
         for query in [SORT, GROUPS, JOIN] {
+            let query = &format!("{NUMBERS} {query}");
             let (found, expected) = tokio::join!(text(&short, query), text(&ample, query));
             let expected = expected.expect("another query is not harmed");
             match found {
@@ -76,15 +77,14 @@ async fn a_query_without_a_deadline_runs_for_as_long_as_it_makes_progress() {
     loaded(&node, "t", "n:integer", (0..60).map(|n| json!({ "n": n, "pad": "x".repeat(1 << 20) })))
         .await;
     // A segment has two of these rows, and this takes a few milliseconds for each.
-    let slow = |rounds: u32| format!("levenshtein(repeat('a', {rounds} + n), repeat('b', 300))");
+    let slow =
+        |rounds: u32| format!("length(translate(repeat('a', {rounds} + n::int), 'ab', 'cd'))");
     let within = Duration::from_secs(2);
-    let run = async |sql: &Sql, query: &str| {
-        let answer =
-            sql.query(query, &Asked { within, ..Asked::default() }, &Arc::default()).await?;
-        answer.batches.try_collect::<Vec<_>>().await.map(|batches| as_json(&batches))
+    let run = async |sql: &Engine, query: &str| {
+        run_with(sql, query, Asked { within, ..Asked::default() }).await.map(|it| it.json())
     };
     // Finds a query that takes longer than the timeout on this machine.
-    let (mut length, sql) = (1_000, sql(&node));
+    let (mut length, sql) = (16_000, sql(&node));
     rows(&sql, "select sum(n) from t").await;
     while run(&sql, &format!("select sum({}) from t", slow(length))).await.is_ok() {
         length *= 2;
@@ -108,7 +108,7 @@ async fn top_rows_and_distinct_values_that_exceed_one_response_are_read_in_pages
             ("select k from t order by s limit 2 offset 994", "142 285"),
             ("select count(distinct s), count(distinct k) from t", "1000,1000"),
             ("select count(distinct s), count(distinct k) from t group by k < 0", "1000,1000"),
-            ("select cardinality(array_agg(s)) from t", "1000"),
+            ("select cardinality(array_agg(s)) from t group by k % 2", "500 500"),
             ("select count(distinct s) from (select s from t limit 990)", "990"),
         ] {
             assert_eq!(text(&sql(&node), query).await.as_deref(), Ok(expected), "{query}");

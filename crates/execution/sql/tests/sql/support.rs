@@ -1,23 +1,228 @@
-//! A node with tables, and the same rows in DataFusion's own memory table.
+//! Nodes with tables, and a client that runs the text of a query in the analytical engine.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_functions::{Functions, Modules};
 use breccia_node::{Node, NodeConfig, ReduceConfig};
+use breccia_postgres_dialect::catalog::SettingEntry;
+use breccia_postgres_dialect::explain::{Executor, Explanation, Options};
+use breccia_postgres_dialect::tree::Output;
+use breccia_postgres_dialect::{Catalog, QuerySyntax, Scope, Session, analyze, translate};
+use breccia_postgres_values::{self as values, Context, Error, Result, Timestamp};
 use breccia_shard::reduce::Reductions;
 use breccia_sql::format::{Encoder, Format};
-use breccia_sql::{Asked, Limits, Sql, SqlError, with_stages};
-use breccia_types::reduce::Misfits;
-use breccia_types::{Column, ColumnType, Table, TableOptions};
+use breccia_sql::postgres::{Event, Mode, error_of, unlisted, user_table};
+use breccia_sql::{Asked, Limits, Report, Sql, StageReport, with_stages};
+use breccia_types::reduce::{Coverage, Misfits};
+use breccia_types::{Column, ColumnType, RequestError, Table, TableOptions};
 use bytes::Bytes;
-use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::csv::Writer;
-use datafusion::arrow::util::pretty::pretty_format_batches;
+use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 
 pub(crate) const SHARDS: u32 = 8;
+/// The start of 2027, on whose first day PostgreSQL's answers were recorded.
+const NOW_MICROS: i64 = 1_798_761_600_000_000;
+
+pub(crate) type Row = Vec<values::Value>;
+
+/// The analytical engine, and the node whose tables its queries can name.
+#[derive(Clone)]
+pub(crate) struct Engine {
+    pub(crate) node: Node,
+    pub(crate) sql: Sql,
+}
+
+/// A translated query, which starts when its events are first polled.
+pub(crate) struct Answer {
+    pub(crate) columns: Vec<Output>,
+    pub(crate) events: BoxStream<'static, Result<Event>>,
+    pub(crate) report: Report,
+}
+
+/// The complete output of a query.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    pub(crate) columns: Vec<Output>,
+    pub(crate) rows: Vec<Row>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) plan: Option<String>,
+    pub(crate) stages: Vec<StageReport>,
+    pub(crate) coverage: Coverage,
+}
+
+impl Engine {
+    pub(crate) fn new(functions: Functions, limits: Limits) -> Self {
+        let node = functions.node().clone();
+        Self { sql: Sql::new(node.clone(), functions, limits), node }
+    }
+
+    pub(crate) fn at(&self, node: Node) -> Self {
+        Self { sql: self.sql.at(node.clone()), node }
+    }
+
+    pub(crate) fn consistent(self) -> Self {
+        Self { sql: self.sql.consistent(), ..self }
+    }
+
+    pub(crate) fn without_deadline(self) -> Self {
+        Self { sql: self.sql.without_deadline(), ..self }
+    }
+
+    pub(crate) async fn catalog(&self) -> Result<Catalog> {
+        let tables = self.node.tables().await.map_err(|error| error_of(error.into()))?;
+        let tables = tables.iter().map(|table| Arc::new(user_table(&self.node, table)));
+        Ok(Catalog::new(tables.collect()).with_unlisted(unlisted(&self.node)))
+    }
+
+    pub(crate) async fn query(&self, query: &str, asked: Asked) -> Result<Answer> {
+        self.query_in(&self.catalog().await?, query, &[], asked)
+    }
+
+    /// Translates a query, which may begin with `explain` or `explain analyze`. The parameters are
+    /// in their text form.
+    pub(crate) fn query_in(
+        &self,
+        catalog: &Catalog,
+        query: &str,
+        parameters: &[&str],
+        asked: Asked,
+    ) -> Result<Answer> {
+        let (query, mode) = (query.strip_prefix("explain analyze "))
+            .map(|rest| (rest, Mode::ExplainAnalyze))
+            .or_else(|| Some((query.strip_prefix("explain ")?, Mode::Explain)))
+            .unwrap_or((query, Mode::Rows));
+        let context = &context();
+        let scope = Scope { catalog, session: &Client, context };
+        let analyzed = analyze(&QuerySyntax::parse(query)?, &[], &scope)?;
+        let typed = parameters.iter().zip(&analyzed.parameters);
+        let parameters = typed.map(|(text, ty)| values::text::parse(text, *ty, context));
+        let translation = translate(&analyzed, &parameters.collect::<Result<Vec<_>>>()?, &scope)?;
+        let report = Report::default();
+        let events = self.sql.query(translation, asked, mode, report.clone());
+        Ok(Answer { columns: analyzed.query.outputs.clone(), events, report })
+    }
+}
+
+impl Answer {
+    /// Returns the next rows of a query that has no warnings.
+    pub(crate) async fn next_rows(&mut self) -> Result<Option<Vec<Row>>> {
+        Ok(self.events.try_next().await?.map(|event| match event {
+            Event::Rows(rows) => rows,
+            other => panic!("{other:?}"),
+        }))
+    }
+
+    /// Reads the rest of the output.
+    pub(crate) async fn finish(mut self) -> Result<Outcome> {
+        let mut outcome = Outcome { columns: self.columns, ..Outcome::default() };
+        while let Some(event) = self.events.try_next().await? {
+            match event {
+                Event::Rows(rows) => outcome.rows.extend(rows),
+                Event::Warning(warning) => outcome.warnings.push(warning.to_string()),
+                Event::Plan(plan) => {
+                    let explanation =
+                        Explanation { plan: *plan, executor: Executor::Analytical, elapsed: None };
+                    let rows = explanation.rows(Options::default());
+                    let lines = rows.iter().flatten().map(|line| line.text().unwrap());
+                    outcome.plan = Some(Vec::from_iter(lines).join("\n"));
+                }
+            }
+        }
+        Ok(Outcome { stages: self.report.stages(), coverage: self.report.coverage(), ..outcome })
+    }
+}
+
+impl Outcome {
+    /// The plan, or else the rows as CSV without a header, with spaces between them. A row that
+    /// consists of one null is `null`.
+    pub(crate) fn text(&self) -> String {
+        self.plan.clone().unwrap_or_else(|| {
+            let csv = self.encoded(Format::Csv);
+            let lines = csv.lines().skip(1).map(|line| if line.is_empty() { "null" } else { line });
+            Vec::from_iter(lines).join(" ")
+        })
+    }
+
+    pub(crate) fn json(&self) -> Vec<Value> {
+        let lines = self.encoded(Format::Ndjson);
+        lines.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+    }
+
+    fn encoded(&self, format: Format) -> String {
+        let mut encoder = Encoder::new(format, &self.columns).expect("a format");
+        String::from_utf8(encoder.encode(&self.rows).expect("encodes")).expect("text")
+    }
+}
+
+pub(crate) fn context() -> Context {
+    let now = Timestamp::from_unix(NOW_MICROS).unwrap();
+    Context { transaction_time: now, statement_time: now, ..Context::default() }
+}
+
+pub(crate) struct Client;
+
+impl Session for Client {
+    fn user(&self) -> &str {
+        "test"
+    }
+
+    fn database(&self) -> &str {
+        "breccia"
+    }
+
+    fn process_id(&self) -> i32 {
+        1
+    }
+
+    fn setting(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    fn set_setting(&self, name: &str, _: Option<&str>, _: bool) -> Result<()> {
+        Err(Error::unsupported(name))
+    }
+
+    fn settings(&self) -> Vec<SettingEntry> {
+        Vec::new()
+    }
+
+    fn sleep(&self, _: Duration) -> Result<()> {
+        Ok(())
+    }
+}
+
+pub(crate) async fn run(sql: &Engine, query: &str) -> Result<Outcome> {
+    run_with(sql, query, Asked::default()).await
+}
+
+pub(crate) async fn run_with(sql: &Engine, query: &str, asked: Asked) -> Result<Outcome> {
+    sql.query(query, asked).await?.finish().await
+}
+
+/// Returns the result of a query in the form of [`Outcome::text`].
+pub(crate) async fn text(sql: &Engine, query: &str) -> Result<String> {
+    Ok(run(sql, query).await?.text())
+}
+
+/// Like [`text`], but skips the rows that do not fit. Also returns their number.
+pub(crate) async fn skipping(sql: &Engine, query: &str) -> (String, u64) {
+    let asked = Asked { misfits: Misfits::Count, ..Asked::default() };
+    let outcome = run_with(sql, query, asked).await.expect(query);
+    (outcome.text(), outcome.coverage.read.skipped)
+}
+
+/// Returns the rows of a query as JSON.
+pub(crate) async fn rows(sql: &Engine, query: &str) -> Vec<Value> {
+    run(sql, query).await.unwrap_or_else(|error| panic!("{query}: {error}")).json()
+}
+
+/// Returns the failed request that has caused an error.
+pub(crate) fn request_error(error: &Error) -> &RequestError {
+    error.converted_from().unwrap_or_else(|| panic!("{error:?}"))
+}
 
 pub(crate) async fn node() -> Node {
     node_with(&Modules::new()).await
@@ -68,31 +273,6 @@ pub(crate) async fn loaded(
     table
 }
 
-/// The rows of a query as CSV without its header, with spaces between the rows.
-pub(crate) async fn text(sql: &Sql, query: &str) -> Result<String, SqlError> {
-    Ok(as_text(&batches(sql, query).await?))
-}
-
-/// Like [`text`], but skips the rows that do not fit. Also returns their number.
-pub(crate) async fn skipping(sql: &Sql, query: &str) -> (String, u64) {
-    let asked = Asked { misfits: Misfits::Count, ..Asked::default() };
-    let answer = sql.query(query, &asked, &Arc::default()).await.expect(query);
-    let batches: Vec<_> = answer.batches.try_collect().await.expect(query);
-    (as_text(&batches), answer.report.coverage().read.skipped)
-}
-
-/// Rows as CSV without a header, with spaces between them.
-pub(crate) fn as_text(batches: &[RecordBatch]) -> String {
-    let mut lines = Vec::new();
-    for batch in batches {
-        let mut csv = Vec::new();
-        Writer::new(&mut csv).write(batch).expect("encodes");
-        let csv = String::from_utf8(csv).expect("text");
-        lines.extend(csv.lines().skip(1).map(str::to_owned));
-    }
-    lines.join(" ")
-}
-
 pub(crate) fn column(name: &str, column_type: ColumnType) -> Column {
     Column { name: name.to_owned(), column_type, nullable: true }
 }
@@ -106,16 +286,16 @@ pub(crate) async fn put(node: &Node, table: &Table, key: &str, value: impl Into<
     node.write(table, put, None).await.expect("writes");
 }
 
-pub(crate) fn sql(node: &Node) -> Sql {
+pub(crate) fn sql(node: &Node) -> Engine {
     sql_with(node, Limits::default())
 }
 
-pub(crate) fn sql_with(node: &Node, limits: Limits) -> Sql {
-    Sql::new(node.clone(), Functions::new(node.clone(), Modules::new()), limits)
+pub(crate) fn sql_with(node: &Node, limits: Limits) -> Engine {
+    Engine::new(Functions::new(node.clone(), Modules::new()), limits)
 }
 
 /// Queries with the memory that `--memory` gives them, over a table `t` of `count` values of 100 kB.
-pub(crate) async fn wide_rows(count: usize, memory: usize) -> Sql {
+pub(crate) async fn wide_rows(count: usize, memory: usize) -> Engine {
     let modules = Modules::new();
     let node = node_with(&modules).await;
     let t = table(&node, "t", TableOptions::default()).await;
@@ -123,33 +303,7 @@ pub(crate) async fn wide_rows(count: usize, memory: usize) -> Sql {
         put(&node, &t, &format!("{row:04}"), format!("{row:04}").repeat(25_000)).await;
     }
     let limits = Limits { memory_bytes: memory / 16, ..Limits::default() };
-    Sql::new(node.clone(), Functions::new(node, modules), limits)
-}
-
-pub(crate) async fn batches(sql: &Sql, text: &str) -> Result<Vec<RecordBatch>, SqlError> {
-    let answer = sql.query(text, &Asked::default(), &Arc::default()).await?;
-    answer.batches.try_collect().await
-}
-
-/// The rows of an answer as people see them: equal if values, types and order are.
-pub(crate) fn shown(batches: &[RecordBatch]) -> String {
-    pretty_format_batches(batches).expect("formats").to_string()
-}
-
-/// The rows of an answer as JSON.
-pub(crate) async fn rows(sql: &Sql, text: &str) -> Vec<Value> {
-    as_json(&batches(sql, text).await.unwrap_or_else(|error| panic!("{text}: {error}")))
-}
-
-/// Rows as JSON.
-pub(crate) fn as_json(batches: &[RecordBatch]) -> Vec<Value> {
-    let mut lines = Vec::new();
-    for batch in batches {
-        let mut encoder = Encoder::new(Format::Ndjson, &batch.schema()).expect("a format");
-        lines.extend(encoder.encode(batch).expect("encodes"));
-    }
-    let lines = String::from_utf8(lines).expect("text");
-    lines.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+    Engine::new(Functions::new(node, modules), limits)
 }
 
 /// A table of flights, some of which lack something.

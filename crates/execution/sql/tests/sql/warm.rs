@@ -6,13 +6,15 @@ use std::sync::Arc;
 use breccia_functions::{Functions, Modules};
 use breccia_node::{Node, NodeConfig};
 use breccia_shard::reduce::Reductions;
-use breccia_sql::{Limits, Sql, with_stages};
+use breccia_sql::{Limits, with_stages};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::limits::MEMORY_BYTES_MIN;
 use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::support::{disk_config, loaded, on_disk, put, scratch_files, skipping, sql, text};
+use crate::support::{
+    Engine, disk_config, loaded, on_disk, put, scratch_files, skipping, sql, text,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_value_in_another_column_changes_no_result() {
@@ -42,13 +44,13 @@ async fn an_invalid_value_in_another_column_changes_no_result() {
 }
 
 /// Opens a node whose cached columns do not fit in memory, so that they can be seen as files.
-async fn open(data: &Path) -> (Node, Sql, AbortOnDropHandle<()>) {
+async fn open(data: &Path) -> (Node, Engine, AbortOnDropHandle<()>) {
     let modules = Modules::new();
     let mut config = NodeConfig { memory_bytes: MEMORY_BYTES_MIN, ..disk_config(data, 1) };
     config.reduce.reductions = with_stages(Reductions::default(), Arc::clone(&modules));
     let node = Node::open(config).await.unwrap();
-    let sql = Sql::new(node.clone(), Functions::new(node.clone(), modules), Limits::default());
-    let warming = sql.clone();
+    let sql = Engine::new(Functions::new(node.clone(), modules), Limits::default());
+    let warming = sql.sql.clone();
     let warming = tokio::spawn(async move { warming.keep_columns_warm().await });
     (node, sql, AbortOnDropHandle::new(warming))
 }

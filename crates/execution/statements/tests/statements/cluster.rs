@@ -22,7 +22,7 @@ use breccia_reader::overlay::Overlay;
 use breccia_resources::memory::Account;
 use breccia_shard::reduce::Reductions;
 use breccia_sql::postgres::{Event, Mode, unlisted, user_table};
-use breccia_sql::{Asked, Limits, Sql, with_stages};
+use breccia_sql::{Asked, Limits, Report, Sql, with_stages};
 use breccia_statements::{PassEvaluator, Request, Statements, Transaction};
 use breccia_testkit::cluster::{Cluster, SHARDS};
 use breccia_types::RequestId;
@@ -185,7 +185,7 @@ impl Client {
         let overlaid = self.overlay.clone().map(|it| self.sql.clone().with_overlay(it));
         let overlaid = overlaid.or_else(|| Some(self.transaction.as_ref()?.reader(&self.sql)));
         let sql = overlaid.as_ref().unwrap_or(&self.sql);
-        let mut events = sql.query_postgres(translation, Asked::default(), Mode::Rows);
+        let mut events = sql.query(translation, Asked::default(), Mode::Rows, Report::default());
         let mut lines = Vec::new();
         while let Some(event) = events.try_next().await? {
             match event {

@@ -1,4 +1,4 @@
-//! Breccia's own functions, table functions and copies of tables in PostgreSQL's dialect.
+//! Breccia's own functions, table functions and copies of tables.
 
 use std::sync::Arc;
 
@@ -7,21 +7,18 @@ use breccia_node::{Credentials, Node, NodeConfig, PublishOptions};
 use breccia_postgres_dialect::write::{Host, Isolation, Outcome};
 use breccia_postgres_dialect::{QuerySyntax, analyze};
 use breccia_shard::reduce::Reductions;
-use breccia_sql::format::{Encoder, Format};
-use breccia_sql::{Asked, Limits, Sql, with_stages};
+use breccia_sql::{Limits, Sql, with_stages};
 use breccia_statements::{PassEvaluator, Statements};
 use breccia_testkit::cluster::{Cluster, SHARDS};
 use breccia_types::monoid::Monoid;
 use breccia_types::{
     AccessMode, Column, FunctionLimits, Grant, Right, Table, TableKind, TableOptions,
 };
-use futures::TryStreamExt;
-use serde_json::Value as Json;
 
 use crate::cluster::{Client, show};
 
 const TOTAL: &str = include_str!("../../../../../examples/functions/text/total.wat");
-/// Queries that both dialects accept. The names of their columns are in alphabetical order.
+/// Queries and their answers, in the form that [`check`] takes.
 const QUERIES: &str = include_str!("own.txt");
 const POSTS: [&str; 4] = [
     r#"{"id":1,"score":2.25,"at":"2026-01-01T00:00:00Z","size":42,"tags":["rust","sql"],
@@ -99,32 +96,6 @@ fn client_of(functions: &Functions) -> Client {
     client
 }
 
-/// Returns the result in the dialect of REST, in the form of [`Client::answer`].
-async fn other_answer(sql: &Sql, query: &str) -> Result<String, breccia_sql::SqlError> {
-    fn cell(value: &Json) -> String {
-        match value {
-            Json::Bool(truth) => if *truth { "t" } else { "f" }.to_owned(),
-            Json::Number(number) => number.as_f64().unwrap().to_string(),
-            Json::String(text) => text.clone(),
-            Json::Array(items) => {
-                let items = Vec::from_iter(items.iter().map(cell)).join(",");
-                format!("{{{}}}", items.replace("null", "NULL"))
-            }
-            _ => value.to_string(),
-        }
-    }
-    let mut answer = sql.query(query, &Asked::default(), &Arc::default()).await?;
-    let mut encoder = Encoder::new(Format::Ndjson, &answer.schema).unwrap();
-    let mut rows = Vec::new();
-    while let Some(batch) = answer.batches.try_next().await? {
-        for line in String::from_utf8(encoder.encode(&batch).unwrap()).unwrap().lines() {
-            let row: Json = serde_json::from_str(line).unwrap();
-            rows.push(Vec::from_iter(row.as_object().unwrap().values().map(cell)).join("|"));
-        }
-    }
-    Ok(rows.join("; "))
-}
-
 /// Runs lines such as `select 1 => 1`, and reports all that have another answer.
 async fn check(client: &Client, lines: &str) {
     let mut wrong = Vec::new();
@@ -140,7 +111,7 @@ async fn check(client: &Client, lines: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_dialects_give_the_same_answers_on_three_nodes() {
+async fn queries_have_their_recorded_answers_on_three_nodes() {
     let modules = Modules::new();
     let cluster = Cluster::start_with(3, |config| {
         config.reduce.reductions = with_stages(Reductions::default(), Arc::clone(&modules));
@@ -150,19 +121,10 @@ async fn both_dialects_give_the_same_answers_on_three_nodes() {
     let functions = Functions::new(cluster.nodes[0].clone(), modules);
     fill(&functions).await;
     let mut client = client_of(&functions);
-    let mut wrong = Vec::new();
-    for query in QUERIES.lines() {
-        let expected = other_answer(&client.sql, query).await.map_err(|it| it.to_string());
-        for is_analytical in [false, true] {
-            client.options.is_analytical = is_analytical;
-            let found = client.run(query).await.map_err(|it| it.to_string());
-            if found != expected || found.is_err() {
-                wrong.push(format!("{query}\n  expected {expected:?}\n  found {found:?}"));
-                break;
-            }
-        }
+    for is_analytical in [false, true] {
+        client.options.is_analytical = is_analytical;
+        check(&client, QUERIES).await;
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[tokio::test]
@@ -232,12 +194,12 @@ async fn unusual_calls_have_an_answer_or_an_error() {
 #[tokio::test]
 async fn a_built_in_function_takes_precedence_unless_the_call_names_the_schema() {
     let functions = filled().await;
-    for name in ["sign", "var", "order"] {
+    for name in ["sign", "mean", "order"] {
         functions.deploy(name, FunctionLimits::default(), TOTAL.into()).await.unwrap();
     }
     let lines = r#"select sign(id) from posts where id = 2 => 1
         select public.sign(id), "order"(id) from posts => 10|10
-        select var(id) from posts => error 42883"#;
+        select mean(id) from posts => error 42883"#;
     check(&client_of(&functions), lines).await;
 }
 

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use breccia_node::{Credentials, Node};
+use breccia_postgres_dialect::explain::Options;
 use breccia_schema::{Alteration, Change, ColumnId, Rewrite, Schema};
 use breccia_shard::rules::TableRules;
 use breccia_shard::schema_rules::SchemaRule;
-use breccia_sql::{Answer, Asked};
 use breccia_types::kv::{KvWrite, Scan};
 use breccia_types::reduce::KeyRange;
 use breccia_types::transaction::Step;
 use breccia_types::{AccessMode, Grant, Right, Table};
-use futures::TryStreamExt;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -29,13 +28,6 @@ async fn client_after(statements: &[&str]) -> Client {
         client.run(sql).await.unwrap();
     }
     client
-}
-
-/// Runs a query in Breccia's own dialect to its end.
-async fn query(client: &Client, sql: &str) -> Answer {
-    let mut answer = client.sql.query(sql, &Asked::default(), &Arc::default()).await.unwrap();
-    while answer.batches.try_next().await.unwrap().is_some() {}
-    answer
 }
 
 #[tokio::test]
@@ -74,7 +66,7 @@ async fn lookups_by_keys_and_indexes_of_every_type_run_in_the_row_executor() {
 
 #[tokio::test]
 async fn conditions_and_sorts_on_the_primary_key_read_few_rows() {
-    let client = client_after(&[CREATE, FILL]).await;
+    let mut client = client_after(&[CREATE, FILL]).await;
     for (clauses, rows_max) in [
         ("where a = 1 and b = 2", 1),
         ("where a in (1, 2) and b in (3, 4, 5)", 6),
@@ -82,13 +74,15 @@ async fn conditions_and_sorts_on_the_primary_key_read_few_rows() {
         ("order by a, b limit 1", 16),
         ("where a = 2 order by b desc limit 1", 16),
     ] {
-        for comment in ["", "/* no_short_path */"] {
-            let answer = query(&client, &format!("select {comment} * from t {clauses}")).await;
-            let names = Vec::from_iter(answer.schema.fields().iter().map(|it| it.name().as_str()));
-            assert_eq!(names, ["a", "b", "n"]);
-            assert_eq!(answer.report.is_short(), comment.is_empty(), "{clauses}");
-            let read = answer.report.coverage().read.rows;
-            assert!((1..=rows_max).contains(&read), "{comment} {clauses} read {read} rows");
+        let sql = format!("select * from t {clauses}");
+        for (is_analytical, executor) in [(false, "Executor: rows"), (true, "Executor: analytical")]
+        {
+            client.options.is_analytical = is_analytical;
+            let plan =
+                client.explain_with(&sql, Options { analyzes: true, ..Options::default() }).await;
+            let count = |rest: &str| rest.split([' ', ')']).next().unwrap().parse::<u64>().unwrap();
+            let read: u64 = plan.split(" read=").skip(1).map(count).sum();
+            assert!((1..=rows_max).contains(&read) && plan.contains(executor), "{sql}\n{plan}");
         }
     }
 }

@@ -22,6 +22,8 @@ def plain(value):
 
 
 database = duckdb.connect()
+# The questions read a column of mixed types through this function of Breccia's.
+database.execute("CREATE MACRO json_text(value, path) AS value")
 for name, table in json.loads((HERE / "tables.json").read_text()).items():
     columns = ", ".join(f'"{column}" {TYPES[kind]}' for column, kind in table["columns"].items())
     database.execute(f'CREATE TABLE "{name}" ({columns})')

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use crate::cluster::cluster_with;
 use crate::lookups::index;
-use crate::support::{as_json, batches, column, filled, sql, text};
+use crate::support::{Outcome, column, filled, run, sql, text};
 
 const TABLES: &str = include_str!("tables.json");
 const ANSWERS: &str = include_str!("answers.ndjson");
@@ -107,12 +107,20 @@ fn may_use_index(question: &str) -> bool {
         || operators.into_iter().any(|operator| filter.split(operator).skip(1).any(is_constant))
 }
 
+/// Returns the rows as JSON, in which columns of one name would overwrite each other.
+fn by_position(mut outcome: Outcome) -> Vec<Value> {
+    for (position, column) in outcome.columns.iter_mut().enumerate() {
+        column.name = position.to_string();
+    }
+    outcome.json()
+}
+
 async fn assert_answers(nodes: &[Node], questions: &[Judged]) {
     let mut wrong = Vec::new();
     for (number, Judged { sql: question, rows }) in questions.iter().enumerate() {
         let node = &nodes[number % nodes.len()];
-        let found = match batches(&sql(node), question).await {
-            Ok(found) => as_json(&found),
+        let found = match run(&sql(node), question).await {
+            Ok(found) => by_position(found),
             Err(error) => {
                 wrong.push(format!("{question}\n    {error}"));
                 continue;

@@ -116,14 +116,14 @@ select extract(month from day), sum(amount) from orders where day is not null gr
 select a.id, b.id from people a join people b on a.born = b.born and a.id < b.id order by 1, 2
 select id from people where till is not distinct from timestamp '9999-12-31 23:59:59' order by id
 -- Columns of mixed types
-select name from products where size = 'XL'
-select name from products where size = '42' order by name
-select name from products where size in ('S', 'XL') order by name
-select name, size from products order by name
-select name from products where size is null
-select size, count(*) from products group by size order by size nulls last
-select name from products where size like 'X%'
-select upper(size) from products where size is not null order by 1
+select name from products where json_text(size, '') = 'XL'
+select name from products where json_text(size, '') = '42' order by name
+select name from products where json_text(size, '') in ('S', 'XL') order by name
+select name, json_text(size, '') from products order by name
+select name from products where json_text(size, '') is null
+select json_text(size, ''), count(*) from products group by json_text(size, '') order by json_text(size, '') nulls last
+select name from products where json_text(size, '') like 'X%'
+select upper(json_text(size, '')) from products where json_text(size, '') is not null order by 1
 -- Text
 select name from people where name like 'A%' order by name
 select name from people where name ilike 'a%' order by id

@@ -1,64 +1,26 @@
 //! Translated queries give PostgreSQL's results, and keep the fast paths and the permissions.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::{Credentials, Node};
-use breccia_postgres_dialect::catalog::SettingEntry;
-use breccia_postgres_dialect::explain::{Executor, Explanation, Options};
-use breccia_postgres_dialect::{Catalog, Scope, Session, Statement, analyze, parse, translate};
-use breccia_postgres_values::{Context, Error, Result, Timestamp, Value, text};
+use breccia_postgres_dialect::Catalog;
+use breccia_postgres_dialect::tree::Output;
+use breccia_postgres_values::{Result, Value, text};
 use breccia_sql::Asked;
-use breccia_sql::postgres::{Event, Mode, user_table};
 use breccia_testkit::cluster::{SHARDS, shut_down};
 use breccia_testkit::waiting::{PATIENCE, wait_until};
 use breccia_types::reduce::{Gaps, Misfits};
 use breccia_types::{AccessMode, ColumnType, Grant, Right};
 use bytes::Bytes;
-use futures::TryStreamExt;
 
 use crate::cluster::cluster_with;
 use crate::lookups::index;
-use crate::support::{column, loaded, node, sql};
+use crate::support::{column, context, loaded, node, sql};
 
 /// Each table is a line with its name and columns, and a line for each row.
 const TABLES: &str = include_str!("tables.txt");
 /// The answers of PostgreSQL 18 for the same rows, in UTC and with the locale C.UTF-8.
 const ANSWERS: &str = include_str!("answers.txt");
-/// The start of 2027, on whose first day the answers were recorded.
-const NOW_MICROS: i64 = 1_798_761_600_000_000;
-
-struct Client;
-
-impl Session for Client {
-    fn user(&self) -> &str {
-        "test"
-    }
-
-    fn database(&self) -> &str {
-        "breccia"
-    }
-
-    fn process_id(&self) -> i32 {
-        1
-    }
-
-    fn setting(&self, _: &str) -> Option<String> {
-        None
-    }
-
-    fn set_setting(&self, name: &str, _: Option<&str>, _: bool) -> Result<()> {
-        Err(Error::unsupported(name))
-    }
-
-    fn settings(&self) -> Vec<SettingEntry> {
-        Vec::new()
-    }
-
-    fn sleep(&self, _: Duration) -> Result<()> {
-        Ok(())
-    }
-}
 
 async fn fill(node: &Node) {
     for table in TABLES.split("\n\n") {
@@ -69,56 +31,25 @@ async fn fill(node: &Node) {
 }
 
 async fn catalog_of(node: &Node) -> Catalog {
-    let tables = node.tables().await.unwrap();
-    Catalog::new(tables.iter().map(|it| Arc::new(user_table(node, it))).collect())
+    sql(node).catalog().await.unwrap()
 }
 
-/// Returns a line for each row and each warning. The parameters are in their text form.
+/// Returns a line for each warning and each row, or the plan. The parameters are in their text form.
 async fn run(
     node: &Node,
     catalog: &Catalog,
     query: &str,
     parameters: &[&str],
-    mode: Mode,
     asked: Asked,
 ) -> Result<Vec<String>> {
-    let now = Timestamp::from_unix(NOW_MICROS)?;
-    let context = &Context { transaction_time: now, statement_time: now, ..Context::default() };
-    let scope = Scope { catalog, session: &Client, context };
-    let Statement::Query(syntax) = parse(query)?.remove(0) else { panic!("not a query: {query}") };
-    let analyzed = analyze(&syntax, &[], &scope)?;
-    let values = parameters.iter().zip(&analyzed.parameters);
-    let values =
-        Vec::from_iter(values.map(|(value, ty)| text::parse(value, *ty, context).unwrap()));
-    let translation = translate(&analyzed, &values, &scope)?;
-    let show = |(at, value): (usize, &Value)| {
-        let ty = analyzed.query.outputs[at].ty;
-        if value.is_null() {
-            "null".to_owned()
-        } else {
-            text::to_string(value, ty, context).unwrap()
-        }
+    let outcome = sql(node).query_in(catalog, query, parameters, asked)?.finish().await?;
+    let show = |(value, column): (&Value, &Output)| match value {
+        Value::Null => "null".to_owned(),
+        value => text::to_string(value, column.ty, &context()).unwrap(),
     };
-    let engine = sql(node);
-    let mut events = engine.query_postgres(translation, asked, mode);
-    let mut lines = Vec::new();
-    while let Some(event) = events.try_next().await? {
-        match event {
-            Event::Warning(warning) => lines.push(warning.to_string()),
-            Event::Plan(plan) => {
-                let explanation =
-                    Explanation { plan: *plan, executor: Executor::Analytical, elapsed: None };
-                let rows = explanation.rows(Options::default());
-                lines.extend(rows.iter().flatten().map(|line| line.text().unwrap().to_owned()));
-            }
-            Event::Rows(rows) => {
-                for row in rows {
-                    lines.push(Vec::from_iter(row.iter().enumerate().map(show)).join("|"));
-                }
-            }
-        }
-    }
-    Ok(lines)
+    let rows = outcome.rows.iter().map(|row| row.iter().zip(&outcome.columns).map(show));
+    let rows = rows.map(|cells| Vec::from_iter(cells).join("|"));
+    Ok(outcome.warnings.into_iter().chain(rows).chain(outcome.plan).collect())
 }
 
 async fn answer(node: &Node, query: &str) -> String {
@@ -126,7 +57,7 @@ async fn answer(node: &Node, query: &str) -> String {
 }
 
 async fn answer_with(node: &Node, catalog: &Catalog, query: &str) -> String {
-    match run(node, catalog, query, &[], Mode::Rows, Asked::default()).await {
+    match run(node, catalog, query, &[], Asked::default()).await {
         Ok(lines) => lines.join("; "),
         Err(error) => format!("error {}", error.state().as_str()),
     }
@@ -182,7 +113,7 @@ async fn scans_use_keys_and_indexes_and_aggregate_on_the_shards() {
         ),
     ] {
         let lines =
-            run(&node, &catalog, query, &[parameter], Mode::Explain, Asked::default()).await;
+            run(&node, &catalog, &format!("explain {query}"), &[parameter], Asked::default()).await;
         let plan = lines.unwrap().join("\n");
         assert!(plan.contains(expected), "{query}\n{plan}");
     }
@@ -196,7 +127,7 @@ async fn a_skipped_row_raises_a_warning() {
     let catalog = catalog_of(&node).await;
     let answer = async |query| {
         let skipping = Asked { misfits: Misfits::Count, ..Asked::default() };
-        run(&node, &catalog, query, &[], Mode::Rows, skipping).await.unwrap()
+        run(&node, &catalog, query, &[], skipping).await.unwrap()
     };
     assert_eq!(answer("select sum(a) from t").await, [warning, "1"]);
     assert_eq!(answer("select a from t where _key = '000001'").await, [warning]);
@@ -208,8 +139,7 @@ async fn a_query_names_the_row_that_does_not_fit() {
     loaded(&node, "t", "a:integer", [r#"{"a":"one"}"#]).await;
     let catalog = catalog_of(&node).await;
     for query in ["select sum(a) from t", "select a from t where _key = '000000'"] {
-        let error =
-            run(&node, &catalog, query, &[], Mode::Rows, Asked::default()).await.unwrap_err();
+        let error = run(&node, &catalog, query, &[], Asked::default()).await.unwrap_err();
         assert_eq!(error.state().as_str(), "22000");
         let start = r#"row "000000" does not fit the table's columns: "a" is text"#;
         assert!(error.message().starts_with(start), "{error}");
@@ -227,7 +157,7 @@ async fn each_missing_shard_raises_one_warning() {
     wait_until("all shards are reported missing", async || {
         let within = Duration::from_millis(500);
         let partial = Asked { gaps: Gaps::Allow, within, ..Asked::default() };
-        let result = run(node, &catalog, "select count(*) from t", &[], Mode::Rows, partial).await;
+        let result = run(node, &catalog, "select count(*) from t", &[], partial).await;
         lines = result.unwrap_or_default();
         lines.len() > SHARDS as usize
     })
@@ -255,7 +185,7 @@ async fn dropping_a_query_stops_a_program_within_a_row_on_its_shard() {
         tokio::time::sleep(Duration::from_millis(300)).await;
     };
     tokio::select! {
-        end = run(&node, &catalog, query, &[], Mode::Rows, patient) => panic!("it ended: {end:?}"),
+        end = run(&node, &catalog, query, &[], patient) => panic!("it ended: {end:?}"),
         () = computing => {}
     }
     wait_until("no shard reads", async || node.reductions().reduce_metrics().running == 0).await;
@@ -283,7 +213,7 @@ async fn the_hint_for_a_null_character_in_json_has_a_condition_that_avoids_it() 
     loaded(&node, "t", "j:json", [r#"{"j":["\u0000"]}"#, r#"{"j":[1]}"#]).await;
     let catalog = catalog_of(&node).await;
     for query in ["select j from t", "select _value::jsonb -> 'j' from t"] {
-        let result = run(&node, &catalog, query, &[], Mode::Rows, Asked::default()).await;
+        let result = run(&node, &catalog, query, &[], Asked::default()).await;
         let error = result.unwrap_err();
         let (_, condition) = error.hint().unwrap().split_once(": ").unwrap();
         assert_eq!(answer(&node, &format!("{query} {condition}")).await, "[1]");
@@ -311,8 +241,8 @@ async fn explain_keeps_the_quotes_in_the_names_of_columns() {
     let node = node().await;
     loaded(&node, "t", r#"a""b:text c\"d:text"#, ["{}"]).await;
     let catalog = catalog_of(&node).await;
-    let query = "select * from t order by 2, 3";
-    let lines = run(&node, &catalog, query, &[], Mode::ExplainAnalyze, Asked::default()).await;
+    let query = "explain analyze select * from t order by 2, 3";
+    let lines = run(&node, &catalog, query, &[], Asked::default()).await;
     let plan = lines.unwrap().concat();
     assert!(plan.contains(r#"Sort Key: "a""""b", "c\""d""#), "{plan}");
 }
