@@ -39,7 +39,6 @@ struct Column<'a> {
 
 impl ArrowWriter {
     pub(super) fn new(columns: &[Output]) -> Result<Self> {
-        let field = |it: &Output| Field::new(&it.name, data_type(it.ty, it.modifier), true);
         let schema = Arc::new(Schema::new(Vec::from_iter(columns.iter().map(field))));
         let stream = StreamWriter::try_new(Vec::new(), &schema).map_err(Error::internal)?;
         Ok(Self { stream, schema, types: columns.iter().map(|column| column.ty).collect() })
@@ -62,6 +61,14 @@ impl ArrowWriter {
     pub(super) fn finish(self) -> Result<Vec<u8>> {
         self.stream.into_inner().map_err(Error::internal)
     }
+}
+
+fn field(column: &Output) -> Field {
+    let field = Field::new(&column.name, data_type(column.ty, column.modifier), true);
+    if !matches!(column.ty, Type::JSON | Type::JSONB) {
+        return field;
+    }
+    field.with_metadata([("ARROW:extension:name", "arrow.json"), ("ARROW:extension:metadata", "")])
 }
 
 fn data_type(ty: Type, modifier: Modifier) -> DataType {

@@ -73,5 +73,8 @@ fn failure(reason: &str) -> Error {
     } else {
         SqlState::DATA_EXCEPTION
     };
-    Error::new(state, reason.trim_start_matches("Execution error: "))
+    Error::new(
+        state,
+        reason.trim_start_matches("Execution error: ").trim_start_matches("Resources exhausted: "),
+    )
 }
