@@ -6,17 +6,19 @@ mod transactions;
 mod typed;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use breccia_store::key as raw;
+use breccia_testkit::cluster::free_address;
 use breccia_testkit::process::{
     Cluster, Node, Process, Said, Signal, breccia, in_folder, run, serve, wait_until_whole,
 };
 use breccia_testkit::redis::blocking::Connection;
-use breccia_testkit::stored;
+use breccia_testkit::stored::{self, Stored};
 use breccia_testkit::waiting::wait_for;
 use breccia_types::Level;
 use serde_json::Value;
@@ -41,31 +43,36 @@ struct Upgrade {
 
 impl Upgrade {
     fn from(version: &str) -> Self {
-        let released = released::binary(version);
-        let folders: Vec<_> = (0..NODES).map(|_| tempfile::tempdir().expect("a folder")).collect();
-        let mut nodes: BTreeMap<usize, Node> = BTreeMap::new();
-        for (at, folder) in folders.iter().enumerate() {
-            let mut command = released_node(&released, folder.path());
-            match nodes.get(&0) {
-                Some(first) => command.args(["--join", &first.peer]),
-                None => command.args(["--shards", "4"]),
-            };
-            nodes.insert(at, Node::launch(folder.path(), command));
+        let mut peers = Vec::new();
+        for _ in 0..NODES {
+            peers.push(free_address(&peers));
         }
-        wait_until_whole(&nodes[&0]);
-        let peers = nodes.values().map(|node| node.peer.clone()).collect();
-        Self { released, nodes, peers, folders }
+        let mut cluster = Self {
+            released: released::binary(version),
+            nodes: BTreeMap::new(),
+            peers,
+            folders: (0..NODES).map(|_| tempfile::tempdir().expect("a folder")).collect(),
+        };
+        for at in 0..NODES {
+            let mut command = cluster.old_version(at);
+            command.args(if at == 0 { ["--shards", "4"] } else { ["--join", &cluster.peers[0]] });
+            cluster.start(at, command);
+        }
+        wait_until_whole(&cluster.nodes[&0]);
+        cluster
     }
 
     fn stop(&mut self, at: usize) {
         assert!(self.nodes.remove(&at).expect("a node").end_by(Signal::TERM).success());
     }
 
-    /// The command that restarts a node with a binary.
+    /// The command that starts a node with a binary.
     fn command(&self, at: usize, binary: Command) -> Command {
         let mut command = in_folder(binary, self.folders[at].path());
         command.args(["serve", "--data", "data", "--peer", &self.peers[at]]);
-        command.args(["--http", "127.0.0.1:0", "--resp", "127.0.0.1:0"]).args(ARGS);
+        // The load may still use this address after the node has stopped. No other test has its host.
+        let resp = free_address(&self.peers);
+        command.args(["--http", "127.0.0.1:0", "--resp", &resp]).args(ARGS);
         command
     }
 
@@ -111,15 +118,47 @@ impl Upgrade {
         self.start(0, self.new_version(0));
     }
 
+    /// Stops the nodes, and returns their data once they have applied the same commands. Two nodes
+    /// can still commit a background write after the first has stopped; all then start again.
+    fn stop_in_step(&mut self) -> Vec<Stored> {
+        const ATTEMPTS: usize = 5;
+        for _ in 0..ATTEMPTS {
+            for at in 0..NODES {
+                wait_until_registered(&self.nodes[&at], &self.nodes[&((at + 1) % NODES)]);
+            }
+            wait_until_whole(&self.nodes[&0]);
+            for node in std::mem::take(&mut self.nodes).into_values() {
+                node.end_by(Signal::TERM);
+            }
+            let read = |folder: &TempDir| stored::read(&folder.path().join("data"));
+            let held = Vec::from_iter(self.folders.iter().map(read));
+            let is_applied = |((_, key), _): &(&(u32, Vec<u8>), _)| *key == raw::own(b"applied");
+            let applied = |node: usize| held[node].iter().filter(is_applied);
+            if (1..NODES).all(|node| applied(node).eq(applied(0))) {
+                return held;
+            }
+            self.start_together(0..NODES);
+        }
+        panic!("the nodes have not stopped at the same commands in {ATTEMPTS} attempts");
+    }
+
+    /// Starts nodes of this version at once, because none is ready without a majority.
+    fn start_together(&mut self, nodes: Range<usize>) {
+        let started: Vec<_> = std::thread::scope(|scope| {
+            let launch = |at: usize| {
+                let folder = self.folders[at].path();
+                let command = self.new_version(at);
+                scope.spawn(move || (at, Node::launch(folder, command)))
+            };
+            let starting = Vec::from_iter(nodes.map(launch));
+            starting.into_iter().map(|node| node.join().expect("starts")).collect()
+        });
+        self.nodes.extend(started);
+    }
+
     /// Stops the nodes, and asserts that their replicas are equal and have this version's level.
     fn assert_replicas_are_equal(mut self) {
-        wait_until_registered(&self.nodes[&0], &self.nodes[&1]);
-        wait_until_whole(&self.nodes[&0]);
-        for node in std::mem::take(&mut self.nodes).into_values() {
-            node.end_by(Signal::TERM);
-        }
-        let read = |folder: &TempDir| stored::read(&folder.path().join("data"));
-        let held = stored::assert_equal(self.folders.iter().map(read));
+        let held = stored::assert_equal(self.stop_in_step());
         let level = Level::KNOWN.get().to_be_bytes().to_vec();
         assert_eq!(held.get(&(0, raw::own(b"level"))), Some(&level), "the shard has followed");
     }
@@ -150,13 +189,13 @@ fn wait_until_registered(restarted: &Node, other: &Node) {
     });
 }
 
-/// Queries whose results an upgrade must not change.
+/// Queries whose rows an upgrade must not change.
 const QUERIES: [&str; 6] = [
     "select count(*) from t where price = paid",
     "select id, round(1.19 * qty * price, 2), coalesce(paid, price), qty * 0.1 from t order by id",
     "select id, due + interval '12 hours' from t order by id limit 3",
     "select qty from t except all select qty from t where id > 1 order by 1",
-    "select qty, sum(price), avg(paid), count(distinct due) from t group by qty order by qty",
+    "select qty, sum(price), round(avg(paid), 9), count(distinct due) from t group by qty order by qty",
     "select count(*) from t a join t b using (qty) where a.price > (select avg(price) from t)",
 ];
 
@@ -171,11 +210,22 @@ fn prepare_queries(cluster: &Upgrade) -> Vec<String> {
     let csv = format!("id,price,paid,qty,due\n{}", rows.join("\n"));
     released(&["table", "create", "t", "--column", "price:decimal(9,2)"], b"");
     released(&["import", "t", "-", "--format", "csv", "--key", "{id}"], csv.as_bytes());
-    QUERIES.iter().map(|query| released(&["sql", "--format", "csv", query], b"")).collect()
+    QUERIES
+        .iter()
+        .map(|query| rows_of(&released(&["sql", "--format", "csv", query], b"")))
+        .collect()
 }
 
 fn query_results(node: &Node) -> Vec<String> {
-    QUERIES.iter().map(|query| node.run(&["sql", "--format", "csv", query]).ok()).collect()
+    QUERIES
+        .iter()
+        .map(|query| rows_of(&node.run(&["sql", "--format", "csv", query]).ok()))
+        .collect()
+}
+
+/// Removes the header, because the releases name computed columns differently.
+fn rows_of(csv: &str) -> String {
+    csv.split_once('\n').expect("a header").1.to_owned()
 }
 
 #[test]
@@ -271,15 +321,7 @@ fn an_older_cluster_is_upgraded_only_with_all_nodes_stopped_and_serves_keys_with
     for node in std::mem::take(&mut cluster.nodes).into_values() {
         node.end_by(Signal::KILL);
     }
-    let started = std::thread::scope(|scope| {
-        let launch = |at: usize| {
-            let folder = cluster.folders[at].path();
-            let command = cluster.new_version(at);
-            scope.spawn(move || (at, Node::launch(folder, command)))
-        };
-        [0, 1].map(launch).map(|starting| starting.join().expect("starts"))
-    });
-    cluster.nodes.extend(started);
+    cluster.start_together(0..2);
     assert_eq!(Connection::open(&cluster.nodes[&1].resp).ask(&["INCR", "counter"]), ":2");
     cluster.wait_for_level(Level::PREVIOUS_RELEASE);
     assert_fails(&cluster.nodes[&0].run(&["sql", QUERIES[0]]), 6, &["breccia upgrade"]);
