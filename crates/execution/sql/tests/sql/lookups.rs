@@ -224,7 +224,7 @@ async fn a_page_is_cheap_among_many_equal_values_and_a_large_lookup_scans() {
         ("select p from t where s = 'a' and random() < 0.5 limit 3", "on 0 of 1 shards"),
         ("select p from t where s = 'a'", "1 scanned because too many rows match"),
         ("select p from t where p = 2", "first column of an index (s or f)"),
-        ("select p from t where s = 'a' and _key = '000001'", "the rows are read by their keys"),
+        ("select p from t where s = 'a' and _key = '000001'", "Keys: [000001]"),
     ] {
         assert_explains(&sql, query, expected).await;
     }

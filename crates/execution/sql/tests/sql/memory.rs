@@ -2,6 +2,7 @@
 
 use breccia_postgres_values::{Result, SqlState};
 use breccia_sql::Asked;
+use breccia_testkit::waiting::PATIENCE;
 use serde_json::json;
 
 use crate::support::{Engine, rows, text, wide_rows};
@@ -31,11 +32,11 @@ async fn a_query_that_cannot_fit_is_rejected_with_advice() {
     for query in [
         &format!("select {copies} from t"),
         &format!("select max(case when value = 1 then repeat('x', 50000) end) over () {series}"),
-        "select count(*) over (), repeat('x', 1000) || a || b \
-         from generate_series(1, 10000) a, generate_series(1, 10000) b",
+        "select t, max(t) over () from (select repeat('x', 10000) || n as t \
+         from generate_series(1, 100000) n)",
     ] {
-        match count_rows(&sql, query).await {
-            Err(error) if error.to_string().contains("more --memory") => {}
+        match tokio::time::timeout(PATIENCE, count_rows(&sql, query)).await {
+            Ok(Err(error)) if error.to_string().contains("more --memory") => {}
             found => wrong.push(format!("{query:.200}: {found:?}")),
         }
     }

@@ -12,13 +12,12 @@ use crate::support::{
 };
 
 const LIMITS: Limits = Limits { memory_bytes: 4 << 20, queries_at_once: 4 };
-/// The numbers below 300,000, from a series that is short enough to leave memory for the operators.
-const NUMBERS: &str = "with numbers as not materialized (select (high * 500 + low)::bigint as value \
-                       from generate_series(0, 599) high, generate_series(0, 499) low)";
+const NUMBERS: &str =
+    "with numbers as not materialized (select generate_series(0::bigint, 299999) as value)";
 const SORT: &str = "select sum(rank * (value % 7)) from (select value, row_number() over \
                     (order by value * 7919 % 300007) as rank from numbers)";
 const GROUPS: &str = "select count(*), sum(total) from (select value % 150000 as g, \
-                      sum(value * 0.5) as total from numbers group by g)";
+                      sum(value * 0.5::float8) as total from numbers group by g)";
 const JOIN: &str = "select count(*) from numbers a join numbers b on a.value = b.value * 2";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
