@@ -14,6 +14,7 @@ mod block;
 mod expression;
 mod filter_order;
 mod grouping;
+mod guards;
 mod native;
 mod query;
 mod sets;
@@ -106,6 +107,7 @@ pub fn translate(
 ) -> Result<Translation> {
     let mut query = analyzed.executed().into_owned();
     fold::Folder { parameters, scope }.query(&mut query)?;
+    guards::guard_subqueries(&mut query)?;
     volatile::tie_calls_to_rows(&mut query)?;
     let attempt = |list_weight_max| translate_folded(analyzed, &query, scope, list_weight_max);
     attempt(native::LIST_WEIGHT_MAX).or_else(|error| match error.state() {
