@@ -19,6 +19,9 @@ use super::{Format, SqlArgs, waiting};
 /// The maximum number of rows in a formatted table.
 const ROWS_SHOWN_MAX: usize = 1_000;
 
+/// The characters of a cell in a formatted table, whose wrapping takes quadratic time.
+const CELL_CHARACTERS_MAX: usize = 10_000;
+
 /// Runs a query and prints its result.
 pub(super) async fn show(server: &Server, args: &SqlArgs, sql: &str) -> Result<()> {
     let began = Instant::now();
@@ -150,10 +153,14 @@ pub(super) fn table<'a>(
 
 /// Formats a cell. Numbers are not parsed, because a decimal can have more digits than a float.
 fn shown(cell: &&RawValue) -> String {
-    match cell.get() {
+    let mut text = match cell.get() {
         "null" => String::new(),
         json => serde_json::from_str(json).unwrap_or_else(|_| json.to_owned()),
+    };
+    if let Some((end, _)) = text.char_indices().nth(CELL_CHARACTERS_MAX) {
+        text.replace_range(end.., "… (use --format ndjson or csv for the whole value)");
     }
+    text
 }
 
 /// Prints the statistics of a query, and any skipped rows or missing shards.
@@ -177,6 +184,14 @@ fn tell(end: &QueryEnd, took: Duration) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_cell_is_cut_and_says_so() {
+        let cell = serde_json::value::to_raw_value(&"é".repeat(CELL_CHARACTERS_MAX + 1));
+        let shown = shown(&&*cell.expect("JSON"));
+        assert_eq!(shown.matches('é').count(), CELL_CHARACTERS_MAX);
+        assert!(shown.contains("--format"));
+    }
 
     #[test]
     fn a_cell_of_a_table_shows_all_digits() {

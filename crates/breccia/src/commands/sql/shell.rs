@@ -90,7 +90,7 @@ fn whole(typed: &str) -> Option<Line> {
         let (word, rest) = command.split_once(char::is_whitespace).unwrap_or((command, ""));
         return Some(match (word, rest.trim().trim_end_matches(';')) {
             ("q", _) => Line::Quit,
-            ("d", "") => Line::Query(TABLES.to_owned()),
+            ("d" | "dt", "") => Line::Query(TABLES.to_owned()),
             ("d", table) => Line::Query(columns_of(table)),
             _ => Line::Help,
         });
