@@ -34,8 +34,7 @@ impl Load {
                 let open = || {
                     let addresses = addresses.lock();
                     let address = addresses.get(round % addresses.len().max(1))?;
-                    std::net::TcpStream::connect(address).ok()?;
-                    Some(Connection::open(address))
+                    Connection::try_open(address)
                 };
                 let Some(mut open) = connection.take().or_else(open) else {
                     std::thread::park_timeout(Duration::from_millis(5));

@@ -22,9 +22,14 @@ pub struct Connection {
 impl Connection {
     /// Connects to a node that must be there.
     pub fn open(address: &str) -> Self {
-        let stream = TcpStream::connect(address).expect("connects");
+        Self::try_open(address).expect("connects")
+    }
+
+    /// Connects, unless the node is gone.
+    pub fn try_open(address: &str) -> Option<Self> {
+        let stream = TcpStream::connect(address).ok()?;
         stream.set_read_timeout(Some(DEADLINE)).expect("a timeout");
-        Self { stream, incoming: BytesMut::new() }
+        Some(Self { stream, incoming: BytesMut::new() })
     }
 
     /// Sends commands together. `None` once the node is gone.
