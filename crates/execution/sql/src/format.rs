@@ -2,11 +2,14 @@
 
 mod arrow;
 
+use std::collections::VecDeque;
+
 use breccia_postgres_dialect::tree::Output;
 use breccia_postgres_values::{Context, Error, Result, Type, Value, write_json, write_unquoted};
 use breccia_types::csv::CsvForm;
 
 use self::arrow::ArrowWriter;
+use crate::limits::RESULT_BATCH_BYTES;
 
 /// The encoding of a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -69,21 +72,29 @@ impl Encoder {
         Ok(Self { writer, types, context: Context::default(), header })
     }
 
-    /// Encodes the next rows.
+    /// Encodes the first rows, and removes them. It stops after about 1 MiB of text, because the
+    /// digits of a `numeric` can take much more space than its value.
     ///
     /// # Errors
     /// If the format cannot represent a value.
-    pub fn encode(&mut self, rows: &[Vec<Value>]) -> Result<Vec<u8>> {
+    pub fn encode(&mut self, rows: &mut VecDeque<Vec<Value>>) -> Result<Vec<u8>> {
         let mut lines = Lines {
             out: std::mem::take(&mut self.header),
             text: String::new(),
             types: &self.types,
             context: &self.context,
         };
-        match &mut self.writer {
-            Writer::Ndjson(keys) => rows.iter().try_for_each(|row| lines.json(keys, row))?,
-            Writer::Csv(form) => rows.iter().try_for_each(|row| lines.csv(*form, row))?,
-            Writer::Arrow(writer) => return writer.encode(rows, &self.context),
+        while lines.out.len() < RESULT_BATCH_BYTES
+            && let Some(row) = rows.front()
+        {
+            match &mut self.writer {
+                Writer::Ndjson(keys) => lines.json(keys, row)?,
+                Writer::Csv(form) => lines.csv(*form, row)?,
+                Writer::Arrow(writer) => {
+                    return writer.encode(std::mem::take(rows).make_contiguous(), &self.context);
+                }
+            }
+            rows.pop_front();
         }
         Ok(lines.out)
     }
@@ -144,5 +155,27 @@ impl Lines<'_> {
         }
         self.out.push(b'\n');
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_postgres_values::{Modifier, Numeric};
+
+    use super::*;
+
+    #[test]
+    fn small_values_with_many_digits_are_encoded_in_bounded_chunks() {
+        let name = "n".to_owned();
+        let column = Output { name, ty: Type::NUMERIC, modifier: Modifier::NONE, origin: None };
+        let mut encoder = Encoder::new(Format::Csv, &[column]).unwrap();
+        let mut rows = VecDeque::from(vec![vec![Value::Numeric(Numeric::new(1, 16_000))]; 200]);
+        let mut lines = 0;
+        while !rows.is_empty() {
+            let chunk = String::from_utf8(encoder.encode(&mut rows).unwrap()).unwrap();
+            assert!(chunk.len() < RESULT_BATCH_BYTES + 17_000);
+            lines += chunk.lines().count();
+        }
+        assert_eq!(lines, 201);
     }
 }

@@ -22,7 +22,7 @@ pub(crate) async fn grow(memory: &Reservation, bytes: usize) -> Result<()> {
 }
 
 pub(crate) fn exhausted(error: MemoryExhausted) -> Error {
-    Error::new(SqlState::OUT_OF_MEMORY, error.to_string())
+    Error::new(SqlState::OUT_OF_MEMORY, error.to_string()).with_cause(error)
 }
 
 /// Charges one of a computation's results, before the next one is computed.

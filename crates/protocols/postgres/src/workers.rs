@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use breccia_postgres_values::{Error, Result, SqlState, meter};
-use breccia_resources::memory::{Account, Reservation};
+use breccia_resources::memory::{Account, MemoryExhausted, Reservation};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -81,6 +81,7 @@ impl Workers {
             SqlState::OUT_OF_MEMORY,
             "other requests needed the memory of this slow statement",
         )
+        .with_cause(MemoryExhausted)
     }
 
     async fn start(&self, work: Box<dyn FnOnce() + Send>) -> Result<()> {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 use breccia_types::redis::Database;
-use breccia_types::table::PREVIOUS_SUFFIX;
+use breccia_types::table::{PREVIOUS_SUFFIX, STAGED_SUFFIX};
 
 use super::analyzer::Analyzer;
 use super::{fail, hints};
@@ -84,6 +84,9 @@ impl<'a> Analyzer<'a> {
             return error.with_hint(
                 "The table was never replaced, is rolled back already, or the copy has expired.",
             );
+        }
+        if let Some(live) = name.strip_suffix(STAGED_SUFFIX) {
+            return error.with_hint(format!("Create the copy with `breccia table stage {live}`."));
         }
         hints::suggest(error, name, &mut catalog.tables().iter().map(|table| table.name.as_str()))
     }

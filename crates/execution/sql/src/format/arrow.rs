@@ -21,6 +21,9 @@ use datafusion::arrow::ipc::writer::StreamWriter;
 
 /// The digits after the point of a `numeric` that no narrower decimal is known to hold.
 const WIDE_SCALE: u8 = 38;
+const SIGNIFICANT_DIGITS_MIN: usize = 17;
+/// Arrow has no time `24:00`.
+const DAY_MICROS: i64 = 86_400_000_000;
 const WIDE: DataType =
     DataType::Decimal256(Decimal256Type::MAX_PRECISION, WIDE_SCALE.cast_signed());
 
@@ -122,9 +125,9 @@ impl Column<'_> {
                 self.primitives::<Decimal256Type>(to, |it| wide_units(it, context))
             }
             DataType::Date32 => self.primitives::<Date32Type>(to, |it| it.date().ok()?.to_unix()),
-            DataType::Time64(_) => {
-                self.primitives::<Time64MicrosecondType>(to, |it| Some(it.time().ok()?.0))
-            }
+            DataType::Time64(_) => self.primitives::<Time64MicrosecondType>(to, |it| {
+                Some(it.time().ok()?.0).filter(|micros| *micros < DAY_MICROS)
+            }),
             DataType::Timestamp(..) => {
                 self.primitives::<TimestampMicrosecondType>(to, |it| it.timestamp().ok()?.to_unix())
             }
@@ -173,13 +176,15 @@ impl Column<'_> {
     }
 }
 
-/// Returns the digits of a `numeric` at [`WIDE_SCALE`], unless it has too many.
-fn wide_units(number: &Value, context: &Context) -> Option<i256> {
-    let places = usize::from(WIDE_SCALE);
-    let text = text::to_string(number, Type::NUMERIC, context).ok()?;
-    let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
-    let fraction = Some(fraction.trim_end_matches('0')).filter(|it| it.len() <= places)?;
-    let units = i256::from_string(&format!("{whole}{fraction:0<places$}"))?;
-    Decimal256Type::is_valid_decimal_precision(units, Decimal256Type::MAX_PRECISION)
+/// Returns the digits of a `numeric` at [`WIDE_SCALE`]. Further places are rounded, unless that would
+/// leave fewer significant digits than a float has.
+fn wide_units(value: &Value, context: &Context) -> Option<i256> {
+    let number = value.numeric().ok()?;
+    let rounded = Value::Numeric(number.round(WIDE_SCALE.into()).ok()?);
+    let digits = text::to_string(&rounded, Type::NUMERIC, context).ok()?.replace('.', "");
+    let units = i256::from_string(&digits)?;
+    let is_precise = number.min_scale() <= WIDE_SCALE.into()
+        || digits.trim_start_matches(['-', '0']).len() >= SIGNIFICANT_DIGITS_MIN;
+    (is_precise && Decimal256Type::is_valid_decimal_precision(units, Decimal256Type::MAX_PRECISION))
         .then_some(units)
 }

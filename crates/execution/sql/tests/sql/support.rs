@@ -153,7 +153,12 @@ impl Outcome {
 
     fn encoded(&self, format: Format) -> String {
         let mut encoder = Encoder::new(format, &self.columns).expect("a format");
-        String::from_utf8(encoder.encode(&self.rows).expect("encodes")).expect("text")
+        let mut rows = self.rows.iter().cloned().collect::<std::collections::VecDeque<_>>();
+        let mut encoded = Vec::new();
+        while !rows.is_empty() {
+            encoded.extend(encoder.encode(&mut rows).expect("encodes"));
+        }
+        String::from_utf8(encoded).expect("text")
     }
 }
 

@@ -99,7 +99,12 @@ fn item(value: Option<Value>, declared: &str, undeclared: Undeclared) -> Result<
         Value::Boolean(value) => Item { text: Some(value.to_string()), ty: Some(Type::BOOL) },
         Value::Integer(value) => number(value.to_string()),
         Value::Number(text) => number(text),
-        Value::Float(value) => Item { text: Some(value.to_string()), ty: Some(Type::FLOAT8) },
+        Value::Float(value) => {
+            // A whole number must also be a valid integer. Others could take 300 digits in that form.
+            let is_whole = value.fract() == 0.0 && value.abs() < 1e19;
+            let text = if is_whole { value.to_string() } else { format!("{value:?}") };
+            Item { text: Some(text), ty: Some(Type::FLOAT8) }
+        }
         Value::List(_) => return Err(Rejection::NestedList),
     };
     let ty = declared_type(declared)?.or(own.filter(|_| undeclared == Undeclared::Literal));

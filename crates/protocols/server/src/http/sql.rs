@@ -1,5 +1,6 @@
 //! Runs the SQL queries of gRPC and REST, and streams their results as events.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub(crate) struct Query {
     pub(crate) options: QueryOptions,
     /// The deadline for the complete result.
     pub(crate) deadline: Deadline,
+    /// The request's account, whose connection is closed if its client stalls while holding rows.
+    pub(crate) account: Account,
 }
 
 /// The events of a query, in the order in which they occur. `Progress` can occur at any time.
@@ -60,7 +63,7 @@ pub(crate) struct End {
 struct Reading {
     result: QueryResult,
     /// The rows that have been read but not encoded.
-    first: Option<Vec<Vec<Value>>>,
+    pending: VecDeque<Vec<Value>>,
     encoder: Encoder,
     rows: u64,
     report: Report,
@@ -125,7 +128,7 @@ impl Reading {
         let is_analytical = query.options.allows_partial && within < PARTIAL_ROWS_WITHIN_MIN;
         let call = QueryCall {
             database: Arc::new(database),
-            account: Account::new(app.node.request_memory(), 0),
+            account: query.account.clone(),
             text: query.sql.clone(),
             arguments: query.arguments.clone(),
             options: QueryOptions { is_analytical, ..query.options },
@@ -137,19 +140,25 @@ impl Reading {
         if first.is_none() {
             result.rows = stream::empty().boxed();
         }
-        Ok(Self { result, first, encoder, rows: 0, report: report.clone() })
+        Ok(Self {
+            result,
+            pending: first.unwrap_or_default().into(),
+            encoder,
+            rows: 0,
+            report: report.clone(),
+        })
     }
 
     /// Returns the next events, and the query again unless it has ended.
     async fn next(mut self) -> Result<(Vec<Event>, Option<Self>)> {
-        let batch = match self.first.take() {
-            Some(first) => Some(first),
-            None => self.result.rows.try_next().await?,
-        };
-        if let Some(batch) = batch {
-            self.rows += batch.len() as u64;
+        if self.pending.is_empty() {
+            self.pending = self.result.rows.try_next().await?.unwrap_or_default().into();
+        }
+        if !self.pending.is_empty() {
+            let before = self.pending.len();
             // Drop spare capacity, so that the length equals the memory used.
-            let rows = self.encoder.encode(&batch)?.into_boxed_slice();
+            let rows = self.encoder.encode(&mut self.pending)?.into_boxed_slice();
+            self.rows += (before - self.pending.len()) as u64;
             return Ok((vec![Event::Rows(rows.into())], Some(self)));
         }
         let QueryResult { rows_read, shards_asked, bytes_read, .. } = self.result;

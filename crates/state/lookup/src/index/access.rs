@@ -43,12 +43,6 @@ impl Accesses {
         self
     }
 
-    /// Whether a shard has scanned for a reason that applies to the short path too.
-    pub fn rule_out_short_path(self) -> bool {
-        let [_, unbuilt, too_many, misfits, cut_texts, ..] = self.0;
-        [unbuilt, too_many, misfits, cut_texts] != [0; 4]
-    }
-
     /// Appends the counts to the result of a stage. Readers of Arrow streams stop before them.
     pub fn append_to(self, part: &mut Vec<u8>) {
         part.extend(self.0.into_iter().flat_map(u32::to_be_bytes));

@@ -18,6 +18,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::statements::{cancel_pass, execute, list_passes};
 use super::{CallRejection, Messages, metadata, shortened, sql_messages, wire};
+use crate::http::admission::RequestMemory;
 use crate::http::app::App;
 use crate::http::deadline::Deadline;
 use crate::http::sql::{End, Event, Query, run};
@@ -64,6 +65,7 @@ async fn query(
     let asked = request.metadata().get(consistency::HEADER).map(|value| value.as_bytes());
     let (app, is_consistent) = app.querying(asked)?;
     let deadline = Deadline::of(request.extensions());
+    let account = RequestMemory::account_of(request.extensions(), &app);
     let v1::ParameterizedQueryRequest { query, parameters } = request.into_inner().into();
     let request = query.unwrap_or_default();
     let query = Query {
@@ -80,6 +82,7 @@ async fn query(
             ..QueryOptions::default()
         },
         deadline,
+        account,
         sql: request.sql,
         arguments: parameters::of_query(parameters)?,
     };

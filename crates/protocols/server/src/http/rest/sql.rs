@@ -22,6 +22,7 @@ use super::extract::{JsonBody, accepts};
 use super::problem::Problem;
 use super::reduce::CoverageBody;
 use super::scan::NDJSON;
+use crate::http::admission::RequestMemory;
 use crate::http::app::App;
 use crate::http::deadline::Deadline;
 use crate::http::limits::QUERY_JSON_BYTES_MAX;
@@ -92,6 +93,7 @@ pub(super) async fn query(
             ..QueryOptions::default()
         },
         deadline: Deadline::of(&extensions),
+        account: RequestMemory::account_of(&extensions, &app),
     };
     let stream = chosen.map(|(media_type, _)| StreamOptions {
         media_type,

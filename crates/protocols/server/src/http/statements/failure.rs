@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use breccia_postgres_values::{Error, SqlState};
+use breccia_resources::memory::MemoryExhausted;
 use breccia_sql::SqlError;
 use breccia_types::{Actor, RequestError, ShardId};
 use tonic::Code;
@@ -52,14 +53,14 @@ impl StatementFailure {
     /// A query reports the node's own error if there is one, and otherwise `invalid-query`.
     pub(crate) fn of_query(error: &Error) -> Self {
         let state = error.state();
-        let is_canceled = error.converted_from() == Some(&SqlError::Cancelled);
+        let may_pass = error.converted_from() == Some(&SqlError::Cancelled)
+            || error.converted_from::<MemoryExhausted>().is_some()
+            || [SqlState::INSUFFICIENT_RESOURCES, SqlState::SERIALIZATION_FAILURE].contains(&state);
         let own = error.converted_from::<RequestError>();
         let message = own.map_or_else(|| describe(error), ToString::to_string);
         let cause = match own {
             Some(own) => own.clone(),
-            None if is_canceled || state == SqlState::INSUFFICIENT_RESOURCES => {
-                RequestError::Busy { shard: ShardId::META }
-            }
+            None if may_pass => RequestError::Busy { shard: ShardId::META },
             None if state == SqlState::INTERNAL_ERROR => RequestError::internal(&message),
             None => RequestError::InvalidQuery { reason: String::new() },
         };
@@ -80,6 +81,13 @@ pub(super) fn describe(error: &Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_query_invites_a_retry_only_if_other_requests_have_the_memory() {
+        let own = Error::new(SqlState::OUT_OF_MEMORY, "too large");
+        assert_eq!(StatementFailure::of_query(&own).actor, Actor::Fix);
+        assert_eq!(StatementFailure::of_query(&own.with_cause(MemoryExhausted)).code, "busy");
+    }
 
     #[test]
     fn only_an_atomic_statement_invites_a_retry() {
