@@ -39,8 +39,8 @@ also has _version. The elapsed time and the number of rows and bytes read are pr
 error.")]
 pub(crate) struct SqlArgs {
     /// The query. If omitted, it is read from standard input, or a shell opens if that is a
-    /// terminal
-    #[arg(value_name = "QUERY", allow_hyphen_values = true, value_parser = parse_query)]
+    /// terminal. Write -- before a query that starts with a comment
+    #[arg(value_name = "QUERY")]
     query: Option<String>,
     /// The value of the next placeholder ($1, $2 and so on, or each ?); repeat it for each
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
@@ -91,14 +91,6 @@ impl JsonParameters {
     fn parse(json: &str) -> Result<Self, RequestError> {
         breccia_api::parameters_from_json(json).map(Self)
     }
-}
-
-/// Accepts a query that starts with a comment, but not a misspelled option.
-fn parse_query(text: &str) -> Result<String, &'static str> {
-    if text.starts_with('-') && !text.contains('\n') {
-        return Err("this is neither an option nor a query; see breccia sql --help");
-    }
-    Ok(text.to_owned())
 }
 
 /// How rows are written.

@@ -32,6 +32,13 @@ async fn a_query_that_cannot_fit_is_rejected_with_advice() {
     for query in [
         &format!("select {copies} from t"),
         &format!("select max(case when value = 1 then repeat('x', 50000) end) over () {series}"),
+        &format!("select array_agg(value) over () {series}"),
+        &format!("select string_agg('some text', '') over () {series}"),
+        // The wide row comes after the join has chosen its batch size.
+        "select max(a.value + length(b.t)) from generate_series(1, 5000) a(value) join \
+         (select repeat('x', n * 1000000) as t, n from \
+         (select cast(value = 20000 as int) as n from generate_series(1, 20000) value)) b \
+         on a.value * 0 + 1 = b.n",
         "select t, max(t) over () from (select repeat('x', 10000) || n as t \
          from generate_series(1, 100000) n)",
     ] {
@@ -65,29 +72,6 @@ async fn a_function_cannot_multiply_its_input_beyond_the_size_of_a_value() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
-}
-
-/// All rows at once would exceed the memory.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wide_value_that_is_repeated_is_streamed_or_rejected_with_advice() {
-    let sql = wide_rows(0, MEMORY).await;
-    for (query, expected) in [
-        ("select array_agg(repeat('x', 10000)) over () from generate_series(1, 150)", 150),
-        ("select string_agg('some text', '') over () from generate_series(1, 5000)", 5_000),
-        // The wide row comes after the join has chosen its batch size.
-        (
-            "select a.value, b.t from generate_series(1, 300) a(value) join \
-             (select repeat('x', n * 1000000) as t, n from \
-             (select cast(value = 20000 as int) as n from generate_series(1, 20000) value)) b \
-             on a.value * 0 + 1 = b.n",
-            300,
-        ),
-    ] {
-        match count_rows(&sql, query).await {
-            Ok(count) => assert_eq!(count, expected, "{query}"),
-            Err(error) => assert!(error.message().contains("more --memory"), "{query}: {error}"),
-        }
-    }
 }
 
 /// In batches of 8,192 rows, most of these would take several times the memory that there is.
