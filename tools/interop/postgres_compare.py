@@ -55,6 +55,7 @@ USED_INDEX = "lookups that used an index"
 # With fewer lookups, all of them may happen to scan.
 LOOKUPS_MIN = 15
 THROUGH_REST = " through REST"
+INDETERMINATE_DATATYPE = "42P18"
 ATTEMPTS_MAX = 1000
 ROWS_SHOWN = 5
 
@@ -255,6 +256,9 @@ class Round(contextlib.ExitStack):
             assert found is not None
         is_same = self.zone == "UTC" and request == on_port.request
         expected = as_in_rest(on_port.found if is_same else self.utc.answer(request))
+        if isinstance(expected, Error) and expected.state == INDETERMINATE_DATATYPE:
+            # REST reads a string whose type cannot be inferred as a literal.
+            expected = as_in_rest(self.utc.answer(request_of(query, binds=False, is_binary=False)))
         verdict = self.judge_text(query, found, expected)
         self.report.counts[f"runs{THROUGH_REST}"] += 1
         self.report.counts[f"runs{THROUGH_REST} with parameters"] += bool(request.parameters)
