@@ -28,7 +28,7 @@ pub(crate) fn translated(node: &Node, query: &str) -> Translation {
     translate(&analyzed, &[], &scope).expect(query)
 }
 
-struct Client;
+pub(crate) struct Client;
 
 impl Session for Client {
     fn user(&self) -> &str {

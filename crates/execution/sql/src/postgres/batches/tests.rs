@@ -1,17 +1,15 @@
 //! Compares batches with the interpreter, which PostgreSQL's recorded answers test.
 
-use std::time::Duration;
-
-use breccia_postgres_dialect::catalog::SettingEntry;
 use breccia_postgres_dialect::tree::{Body, ColumnId, Source};
-use breccia_postgres_dialect::{Catalog, QuerySyntax, Scope, Session, analyze, evaluate};
-use breccia_postgres_values::{Context, Error, Result};
+use breccia_postgres_dialect::{Catalog, QuerySyntax, Scope, analyze, evaluate};
+use breccia_postgres_values::{Context, Result};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::postgres::arrays::read_row;
+use crate::testing::Client;
 
 const COLUMNS: &str = "(select 0::int2, 0, 0::int8, 0::float8, 0::float8, 0.0, 0.0, '') \
                        t(s, i, b, f, g, m, n, x)";
@@ -51,38 +49,6 @@ const SUMMANDS: [&str; 4] = [
     "case when i > 100000 then m end",
     "coalesce(m, n, 0)",
 ];
-
-struct Client;
-
-impl Session for Client {
-    fn user(&self) -> &str {
-        "test"
-    }
-
-    fn database(&self) -> &str {
-        "breccia"
-    }
-
-    fn process_id(&self) -> i32 {
-        1
-    }
-
-    fn setting(&self, _: &str) -> Option<String> {
-        None
-    }
-
-    fn set_setting(&self, name: &str, _: Option<&str>, _: bool) -> Result<()> {
-        Err(Error::unsupported(name))
-    }
-
-    fn settings(&self) -> Vec<SettingEntry> {
-        Vec::new()
-    }
-
-    fn sleep(&self, _: Duration) -> Result<()> {
-        Ok(())
-    }
-}
 
 /// Analyzes an expression, and folds its constants as a translation does.
 fn parsed(text: &str) -> Expr {
