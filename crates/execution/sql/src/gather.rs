@@ -268,7 +268,8 @@ impl Gatherer {
         let (page, charge) = loop {
             let wanted = account.page_bytes();
             let mut charge = account.reserve(wanted.max(cursor.oversized)).await?;
-            let mut request = stage.with_page_bytes(wanted).resuming(cursor.resumed.clone());
+            let request = stage.with_page_bytes(wanted).resuming(cursor.resumed.clone());
+            let mut request = request.with_rare_groups(self.has_rare_groups(&stage));
             if cursor.accesses.is_some_and(|first| first != Accesses::of(Access::Index)) {
                 request = request.without_lookup();
             }
@@ -305,6 +306,13 @@ impl Gatherer {
             cursor
         });
         Ok((Some(part), charge, next.into_iter().collect()))
+    }
+
+    /// Whether the pages so far have had more than half as many rows as the shards have read.
+    fn has_rare_groups(&self, stage: &Stage) -> bool {
+        let reports = self.reports.lock();
+        let report = reports.get(&stage.number());
+        report.is_some_and(|it| 2 * it.rows_gathered as u64 > it.coverage.read.rows)
     }
 
     /// Runs `work` on the node's own runtime, until the returned future is dropped.

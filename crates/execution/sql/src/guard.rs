@@ -5,7 +5,9 @@
 //! also has an [`Intake`], which reserves the memory beforehand and, where possible, feeds it fewer
 //! rows at a time.
 
+mod groups;
 mod join;
+mod partitions;
 mod slices;
 mod window;
 
@@ -31,10 +33,12 @@ use datafusion::physical_plan::{
     PlanProperties, ReplaceChildrenOptions, SendableRecordBatchStream,
 };
 use futures::stream::{self, StreamExt};
+use parking_lot::Mutex;
 
 use crate::memory::{Account, scratch};
 use crate::{session, widths};
-use join::{Join, JoinInputs};
+use groups::Groups;
+use join::Join;
 use slices::Cost;
 use window::Window;
 
@@ -106,10 +110,15 @@ enum Intake {
     Plain,
     Sliced(Arc<Cost>),
     Window(Arc<Window>),
-    Join(JoinInputs),
+    /// The children have been started already, and these are their rows.
+    Started(Mutex<Vec<Option<SendableRecordBatchStream>>>),
 }
 
 impl Intake {
+    fn started(inputs: impl IntoIterator<Item = SendableRecordBatchStream>) -> Self {
+        Self::Started(Mutex::new(inputs.into_iter().map(Some).collect()))
+    }
+
     /// The context for an operator with this intake and batch size.
     fn context(self, outer: &TaskContext, batch_rows: usize) -> Arc<TaskContext> {
         let mut config = outer.session_config().clone().with_extension(Arc::new(self));
@@ -128,11 +137,12 @@ struct Guard {
     position: usize,
     /// The state that the partitions of a join share.
     join: Option<Arc<Join>>,
+    groups: Option<Arc<Groups>>,
 }
 
 impl Guard {
     fn around(inner: Arc<dyn ExecutionPlan>, position: usize) -> Arc<dyn ExecutionPlan> {
-        Arc::new(Self { join: Join::of(&inner), inner, position })
+        Arc::new(Self { join: Join::of(&inner), groups: Groups::of(&inner), inner, position })
     }
 
     fn start(
@@ -144,6 +154,9 @@ impl Guard {
         let with = |intake: Intake| intake.context(context, context.session_config().batch_size());
         if let Some(join) = &self.join {
             return Ok(Arc::clone(join).start(partition, with(Intake::Plain)));
+        }
+        if let Some(groups) = &self.groups {
+            return Arc::clone(groups).start(with(Intake::Plain));
         }
         if let Some(coalesce) = self.inner.downcast_ref::<CoalescePartitionsExec>() {
             let rows = merged(coalesce.input(), &with(Intake::Plain))?;
@@ -217,7 +230,9 @@ impl ExecutionPlan for Guard {
     }
 
     fn metrics(&self) -> Option<MetricsSet> {
-        self.join.as_ref().and_then(|join| join.metrics()).or_else(|| self.inner.metrics())
+        let of_groups = self.groups.as_ref().map(|groups| groups.metrics());
+        let of_join = || self.join.as_ref().and_then(|join| join.metrics());
+        of_groups.or_else(of_join).or_else(|| self.inner.metrics())
     }
 
     fn apply_expressions(
@@ -258,16 +273,16 @@ impl ExecutionPlan for Guard {
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
         let of_parent = context.session_config().get_extension::<Intake>();
-        if let Some(Intake::Join(inputs)) = of_parent.as_deref() {
-            // The join has already started its children.
-            return inputs.take(self.position);
+        if let Some(Intake::Started(inputs)) = of_parent.as_deref() {
+            let input = inputs.lock().get_mut(self.position).and_then(Option::take);
+            return input.ok_or_else(|| internal_datafusion_err!("an input was read twice"));
         }
         let account = account_of(&context)?;
         let rows = self.charged(self.start(partition, &context, &account)?, Arc::clone(&account));
         Ok(match of_parent.as_deref() {
             Some(Intake::Sliced(cost)) => Arc::clone(cost).input(rows, account),
             Some(Intake::Window(window)) => Arc::clone(window).input(rows),
-            Some(Intake::Plain | Intake::Join(_)) | None => rows,
+            Some(Intake::Plain | Intake::Started(_)) | None => rows,
         })
     }
 }

@@ -133,18 +133,25 @@ impl Sieve {
         sieves: &[Self],
         ordinals_of: impl Fn(&Self) -> Option<Int64Array>,
     ) -> Option<BooleanArray> {
-        let masks =
-            sieves.iter().filter_map(|sieve| Some(sieve.mask(ordinals_of(sieve)?.values())));
-        let passing = masks.reduce(|left, right| &left & &right)?;
-        (passing.count_set_bits() <= passing.len() / 4 * 3).then(|| passing.into())
+        let mut sieves = Vec::from_iter(sieves);
+        // Ranges are cheaper than Bloom filters, and small filters stay in the processor's cache.
+        sieves.sort_by_key(|sieve| sieve.keys.as_ref().map(|Bloom(words)| words.len()));
+        let mut passing = None;
+        for sieve in sieves {
+            if let Some(ordinals) = ordinals_of(sieve) {
+                passing = Some(sieve.mask(ordinals.values(), passing.as_ref()));
+            }
+        }
+        passing.filter(|it| it.count_set_bits() <= it.len() / 4 * 3).map(BooleanArray::from)
     }
 
-    /// A null may pass or not, because it satisfies no comparison and matches no key.
-    fn mask(&self, ordinals: &[i64]) -> BooleanBuffer {
+    /// Returns the rows among the `earlier` ones that pass. A null may pass or not, because it
+    /// satisfies no comparison and matches no key.
+    fn mask(&self, ordinals: &[i64], earlier: Option<&BooleanBuffer>) -> BooleanBuffer {
         let (least, most) = (*self.range.start(), *self.range.end());
         match &self.keys {
-            None => collect_bits(ordinals, |ordinal| (least <= ordinal) & (ordinal <= most)),
-            Some(Bloom(words)) => collect_bits(ordinals, |ordinal| {
+            None => collect_bits(ordinals, earlier, |it| (least <= it) & (it <= most)),
+            Some(Bloom(words)) => collect_bits(ordinals, earlier, |ordinal| {
                 let (word, bits) = position(ordinal, words.len());
                 words.get(word).is_none_or(|word| word & bits == bits)
             }),
@@ -160,13 +167,26 @@ pub(crate) fn sifted(batch: RecordBatch, sieves: &[Sieve]) -> Result<RecordBatch
     }
 }
 
-fn collect_bits(ordinals: &[i64], passes: impl Fn(i64) -> bool) -> BooleanBuffer {
-    let word = |chunk: &[i64]| {
-        let bits = chunk.iter().enumerate();
-        bits.fold(0, |word, (bit, ordinal)| word | u64::from(passes(*ordinal)) << bit).to_le()
-    };
-    let words: Vec<u64> = ordinals.chunks(64).map(word).collect();
-    BooleanBuffer::new(words.into(), 0, ordinals.len())
+fn collect_bits(
+    ordinals: &[i64],
+    earlier: Option<&BooleanBuffer>,
+    passes: impl Fn(i64) -> bool,
+) -> BooleanBuffer {
+    if let Some(earlier) = earlier.filter(|it| it.count_set_bits() < it.len() / 2) {
+        let mut words = vec![0_u64; ordinals.len().div_ceil(64)];
+        for row in earlier.set_indices() {
+            if let (Some(word), Some(ordinal)) = (words.get_mut(row / 64), ordinals.get(row)) {
+                *word |= (u64::from(passes(*ordinal)) << (row % 64)).to_le();
+            }
+        }
+        return BooleanBuffer::new(words.into(), 0, ordinals.len());
+    }
+    let mut truths = vec![false; ordinals.len()];
+    for (truth, ordinal) in truths.iter_mut().zip(ordinals) {
+        *truth = passes(*ordinal);
+    }
+    let own = BooleanBuffer::from(truths.as_slice());
+    earlier.map_or_else(|| own.clone(), |earlier| earlier & &own)
 }
 
 /// Returns the column and the inclusive range of ordinals of a comparison with a constant.
@@ -286,10 +306,21 @@ mod tests {
             let sent = serde_json::to_vec(&keys.into_sieve()).expect("encodes");
             assert!(sent.len() < 200 + 8 * members.len(), "{count}: {}", sent.len());
             let sieve: Sieve = serde_json::from_slice(&sent).expect("decodes");
-            assert_eq!(sieve.mask(members.values()).count_set_bits(), members.len());
+            assert_eq!(sieve.mask(members.values(), None).count_set_bits(), members.len());
             let others: Vec<_> = (0..10_000).map(|key| (2 * key + 1) * step).collect();
-            let passed = sieve.mask(&others).count_set_bits();
+            let passed = sieve.mask(&others, None).count_set_bits();
             assert!(passed < 500, "{count}: {passed}");
+        }
+    }
+
+    #[test]
+    fn a_sieve_passes_only_rows_that_the_earlier_ones_have_passed() {
+        let ordinals = Vec::from_iter(0..200);
+        let sieve = Sieve { column: 0, range: 50..=150, keys: None, values: None };
+        for step in [1, 2, 7] {
+            let earlier = BooleanBuffer::collect_bool(200, |row| row % step == 0);
+            let passing = Vec::from_iter(sieve.mask(&ordinals, Some(&earlier)).set_indices());
+            assert_eq!(passing, Vec::from_iter((50..=150).filter(|row| row % step == 0)));
         }
     }
 

@@ -85,6 +85,9 @@ struct Request {
     /// How large the page should be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     page_bytes: Option<usize>,
+    /// Whether earlier pages had nearly as many groups as rows, so that a large table is wasted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_rare_groups: bool,
     /// A shard stops reading when less than this time is left, and the query continues in pages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pause_margin: Option<Duration>,
@@ -146,6 +149,7 @@ impl Stage {
                 batch_rows,
                 is_paged: stage.may_be_many_rows(),
                 page_bytes: None,
+                has_rare_groups: false,
                 pause_margin: None,
                 sieves: Vec::new(),
                 sought: None,
@@ -214,6 +218,12 @@ impl Stage {
         let mut stage = self.clone();
         stage.request.page_bytes = Some(bytes);
         stage
+    }
+
+    /// The same stage, which merges only the rows of a group that are close to each other.
+    pub(crate) fn with_rare_groups(mut self, has_rare_groups: bool) -> Self {
+        self.request.has_rare_groups = has_rare_groups;
+        self
     }
 
     /// The same stage, which continues within a Redis collection.
@@ -288,7 +298,8 @@ impl Stage {
         let page_bytes = page_bytes.unwrap_or(PAGE_BYTES).clamp(PAGE_BYTES_MIN, PAGE_BYTES);
         let pause_at = pause_margin.and_then(|margin| rows.stop().deadline.checked_sub(margin));
         let page_bytes = self.is_paged().then_some(page_bytes);
-        let wanted = Wanted { page_bytes, pause_at, sieves, resumed: resumed.clone(), hidden };
+        let (has_rare_groups, resumed) = (self.request.has_rare_groups, resumed.clone());
+        let wanted = Wanted { page_bytes, has_rare_groups, pause_at, sieves, resumed, hidden };
         let (batches, after) = prepared.partial(rows, &wanted, keys, account)?;
         let accesses = found.map(|found| Accesses::of(found.access));
         let bytes: usize = batches.0.iter().map(widths::of_batch).sum();

@@ -267,13 +267,15 @@ impl<'a> Analyzer<'a> {
     ) -> Result<Expr> {
         let is_search = name == if is_all { "<>" } else { "=" };
         let purpose = if is_search { Purpose::Search } else { Purpose::Read };
-        self.read_as_lists(vec![&mut array, &mut left], 1, purpose)?;
-        let Some(element) = array.ty.element().or((array.ty == Type::UNKNOWN).then_some(array.ty))
-        else {
-            return fail(SqlState::WRONG_OBJECT_TYPE, "ANY and ALL require an array or a subquery");
+        let is_array = array.ty.element().is_some() || array.ty == Type::UNKNOWN;
+        let not_array = || {
+            Error::new(SqlState::WRONG_OBJECT_TYPE, "ANY and ALL require an array or a subquery")
         };
+        self.read_as_lists(vec![&mut array, &mut left], 1, purpose)?;
+        let element = array.ty.element().or(is_array.then_some(array.ty)).ok_or_else(not_array)?;
         self.check_collation(name)?;
-        let overload = Overload::choose(name, &[left.ty, element])?;
+        let overload = Overload::choose(name, &[left.ty, element])
+            .map_err(|error| if is_array { error } else { not_array() })?;
         let (Some(first), Some(second), Type::BOOL) =
             (overload.argument(0)?, overload.argument(1)?, overload.result()?)
         else {

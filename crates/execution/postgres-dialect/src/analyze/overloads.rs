@@ -30,7 +30,9 @@ impl Overload {
             _ => types,
         };
         let exact: Vec<Pattern> = assumed.iter().copied().map(Pattern::Exact).collect();
-        if let Some(routine) = routines.iter().find(|routine| routine.arguments == exact) {
+        let is_exact =
+            |it: &&RoutineRef| it.arguments == exact && (assumed == types || !is_own(**it));
+        if let Some(routine) = routines.iter().find(is_exact) {
             routines = vec![*routine];
         }
         let mut candidates: Vec<Self> =

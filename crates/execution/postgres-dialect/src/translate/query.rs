@@ -6,7 +6,7 @@ use super::Translator;
 use super::algebra::{Plan, Term};
 use super::block::{Block, Item, Typed};
 use super::fold::constant;
-use crate::tree::{Body, Column, Distinct, Expr, ExprKind, Query, Select, SortKey};
+use crate::tree::{Aggregate, Body, Column, Distinct, Expr, ExprKind, Query, Select, SortKey};
 
 /// A query whose outputs have not been translated yet, so that its reader can choose their forms.
 pub(super) struct Rows {
@@ -83,7 +83,7 @@ impl Translator<'_> {
             && grouping.keys.is_empty()
             && grouping.sets.len() == 1
             && grouping.having.is_none()
-            && target.kind == ExprKind::Column(call.column.id);
+            && (target.kind == ExprKind::Column(call.column.id) || may_lift(select, target, call));
         if !is_total {
             return Ok(None);
         }
@@ -91,7 +91,9 @@ impl Translator<'_> {
         for Item { id, value } in self.aggregates(&mut block, &grouping.aggregates)? {
             self.bindings.insert(id, value);
         }
-        self.scalar(&Rows { block, targets: select.targets.clone() }).map(Some)
+        let total = self.scalar(&Rows { block, targets: vec![call.column.into()] })?;
+        self.bindings.insert(call.column.id, total);
+        self.expr(target).map(Some)
     }
 
     fn filtered(&mut self, select: &Select) -> Result<Block> {
@@ -194,4 +196,18 @@ pub(super) fn required_constant<'a>(expr: &'a Expr, place: &str) -> Result<&'a V
         Error::unsupported(format_args!("a column, subquery or volatile function in {place}"))
             .with_hint("Use a constant or a parameter.")
     })
+}
+
+/// Whether the target of a correlated subquery, such as `0.2 * avg(price)`, may be computed outside
+/// it. The aggregate then also runs for groups that no outer row needs, so it must not fail.
+fn may_lift(select: &Select, target: &Expr, call: &Aggregate) -> bool {
+    let own = select.columns();
+    let is_outer =
+        |expr: &Expr| matches!(expr.kind, ExprKind::Column(id) if own.iter().all(|it| it.id != id));
+    select.filter.as_ref().is_some_and(|filter| filter.contains(&is_outer))
+        && select.windows.is_empty()
+        && select.set_calls.is_empty()
+        && !(target.is_volatile() || target.has_subquery())
+        && call.filter.is_none()
+        && call.arguments.iter().all(|it| matches!(it.kind, ExprKind::Column(_)))
 }

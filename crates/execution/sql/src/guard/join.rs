@@ -7,12 +7,11 @@
 
 mod adaptive;
 mod build;
-mod partitions;
 mod pending;
 
 use std::sync::Arc;
 
-use datafusion::common::{Result, internal_datafusion_err, internal_err};
+use datafusion::common::{Result, internal_err};
 use datafusion::error::DataFusionError;
 use datafusion::execution::TaskContext;
 use datafusion::physical_expr::AcrossPartitions;
@@ -24,7 +23,6 @@ use datafusion::physical_plan::{
 };
 use futures::future::FutureExt;
 use futures::stream::{self, TryStreamExt};
-use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::{Intake, merged};
@@ -38,16 +36,6 @@ pub(super) struct Join {
     /// `None` if the join must run as it was planned, partition by partition.
     adaptive: Option<Arc<Adaptive>>,
     build: OnceCell<Result<Arc<Build>, Arc<DataFusionError>>>,
-}
-
-/// The started children of one partition of a join.
-pub(super) struct JoinInputs(Mutex<[Option<SendableRecordBatchStream>; 2]>);
-
-impl JoinInputs {
-    pub(super) fn take(&self, position: usize) -> Result<SendableRecordBatchStream> {
-        let input = self.0.lock().get_mut(position).and_then(Option::take);
-        input.ok_or_else(|| internal_datafusion_err!("a join tried to read its input twice"))
-    }
 }
 
 impl Join {
@@ -98,8 +86,7 @@ impl Join {
             self.build.get_or_init(reading).await.clone().map_err(DataFusionError::Shared)?;
         let probe = probed.execute(partition, Arc::clone(context))?;
         let Bounded { inputs, batch_rows, has_emitted } = build.bound(probe, context).await?;
-        let inputs = JoinInputs(Mutex::new(inputs.map(Some)));
-        let context = Intake::Join(inputs).context(context, batch_rows);
+        let context = Intake::started(inputs).context(context, batch_rows);
         Ok(noting(self.plan.execute(partition, context)?, has_emitted))
     }
 

@@ -1,4 +1,4 @@
-//! Evaluates the arithmetic and the comparisons of programs on whole batches.
+//! Evaluates the arithmetic, comparisons and substrings of programs on whole batches.
 //!
 //! Every step returns `None` unless it is sure of PostgreSQL's result for all rows: for another
 //! operation, an overflow, a division by zero, or a float that is not finite. The caller then
@@ -15,6 +15,7 @@ use datafusion::arrow::array::{
     StringArray, TimestampMicrosecondArray, new_null_array,
 };
 use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::compute::kernels::substring::substring_by_char;
 use datafusion::arrow::compute::kernels::{boolean, cmp, comparison, numeric, zip};
 use datafusion::arrow::compute::{self, binary, nullif};
 use datafusion::arrow::datatypes::{
@@ -27,6 +28,8 @@ const ROWS_MIN: usize = 16;
 const DEPTH_MAX: usize = 24;
 /// Bytes of a constant string, which is copied for each row.
 const TEXT_BYTES_MAX: usize = 128;
+/// The items of a constant array, each of which is compared with all rows.
+const ITEMS_MAX: usize = 64;
 /// The largest power of ten that a float holds exactly.
 const EXACT_POWER_MAX: i8 = 22;
 
@@ -53,6 +56,9 @@ impl<'a> Batch<'a> {
                 cast(this.values(operand)?, expr.ty)?
             }
             ExprKind::Call { routine, arguments } => this.call(routine.name, arguments)?,
+            ExprKind::Quantified { operator, is_all, left, array } => {
+                Arc::new(this.quantified(operator.name, *is_all, left, array)?)
+            }
             ExprKind::And(parts) => this.connect(parts, boolean::and_kleene)?,
             ExprKind::Or(parts) => this.connect(parts, boolean::or_kleene)?,
             ExprKind::Not(operand) => Arc::new(boolean::not(&this.truths(operand)?).ok()?),
@@ -136,6 +142,25 @@ impl<'a> Batch<'a> {
         Some(Arc::new(rest.iter().try_fold(self.truths(first)?, connect)?))
     }
 
+    fn quantified(
+        self,
+        operator: &str,
+        is_all: bool,
+        left: &Expr,
+        array: &Expr,
+    ) -> Option<BooleanArray> {
+        let (ExprKind::Constant(items), Some(ty)) = (&array.kind, array.ty.element()) else {
+            return None;
+        };
+        let items = items.array().ok().filter(|it| it.len() <= ITEMS_MAX && left.ty == ty)?;
+        let values = self.values(left)?;
+        let both = if is_all { boolean::and_kleene } else { boolean::or_kleene };
+        items.iter().try_fold(BooleanArray::from(vec![is_all; self.rows]), |earlier, item| {
+            let item = self.constant(item, ty).filter(|item| holds(ty, item))?;
+            both(&earlier, &compare(operator, &values, &item)?).ok()
+        })
+    }
+
     fn constant(self, value: &Value, ty: Type) -> Option<ArrayRef> {
         let rows = self.rows;
         Some(match value {
@@ -174,6 +199,12 @@ impl<'a> Batch<'a> {
             {
                 Some(Arc::new(compare(name, &self.values(left)?, &self.values(right)?)?))
             }
+            ("substring" | "substr", [text, start, length @ ..]) => {
+                let start = natural(start)?.checked_sub(1)?;
+                let length = length.first().map_or(Some(None), |it| natural(it).map(Some))?;
+                self.substring(text, start, length)
+            }
+            ("left", [text, length]) => self.substring(text, 0, Some(natural(length)?)),
             ("~~", [text, Expr { kind: ExprKind::Constant(Value::Text(pattern)), .. }])
                 if !pattern.contains('\\') && pattern.len() <= TEXT_BYTES_MAX =>
             {
@@ -183,6 +214,19 @@ impl<'a> Batch<'a> {
             _ => None,
         }
     }
+
+    fn substring(self, text: &Expr, start: u32, length: Option<u32>) -> Option<ArrayRef> {
+        let texts = self.values(text)?;
+        let parts =
+            substring_by_char(texts.as_string_opt::<i32>()?, start.into(), length.map(u64::from));
+        Some(Arc::new(parts.ok()?))
+    }
+}
+
+/// Returns the value of a constant integer that is not negative.
+fn natural(expr: &Expr) -> Option<u32> {
+    let ExprKind::Constant(Value::Int(number)) = expr.kind else { return None };
+    number.try_into().ok()
 }
 
 /// Returns the arrays of a supported type. Those of `numeric` can have any precision and scale.
@@ -288,7 +332,8 @@ fn compare(operator: &str, left: &ArrayRef, right: &ArrayRef) -> Option<BooleanA
         "<" => cmp::lt,
         "<=" => cmp::lt_eq,
         ">" => cmp::gt,
-        _ => cmp::gt_eq,
+        ">=" => cmp::gt_eq,
+        _ => return None,
     };
     kernel(&left, &right).ok()
 }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use breccia_postgres_dialect::translate::{Form, Program, ProgramKind, WIDEN};
 use breccia_postgres_values::{Error, SqlState, meter};
-use datafusion::arrow::array::{ArrayRef, Decimal128Array};
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, new_null_array};
+use datafusion::arrow::compute::{cast, concat, take};
+use datafusion::arrow::datatypes::{DataType, UInt32Type};
 use datafusion::common::cast::as_int64_array;
 use datafusion::common::utils::take_function_args;
 use datafusion::common::{Result, ScalarValue, resources_err};
@@ -20,13 +21,17 @@ use datafusion::logical_expr::{
 use super::batches::Batch;
 use super::errors::raised;
 use super::{arrays, documents};
-use crate::limits::FUNCTION_BYTES_MAX;
+use crate::limits::{BATCH_BYTES, FUNCTION_BYTES_MAX};
 use crate::memory::scratch::{self, check_cancelled};
+use crate::widths;
 
 /// The number of rows between two checks for cancellation.
 pub(super) const ROWS_PER_CHECK: usize = 16;
 /// A result exists as a value, and in a buffer that grows by doubling.
 const RESULT_COPIES: usize = 3;
+/// The fewest rows, and their largest average size, for which repeated values are looked for.
+const DICTIONARY_ROWS_MIN: usize = 128;
+const DICTIONARY_VALUE_BYTES_MAX: usize = 64;
 const WIDE_INTEGER: DataType = DataType::Decimal128(19, 0);
 
 /// Prepares a session for a translated query with these programs.
@@ -120,7 +125,11 @@ impl ScalarUDFImpl for Function {
         let columns = columns.collect::<Result<Vec<ArrayRef>>>()?;
         match self.call_for_batch(&columns, rows) {
             Some(results) => Ok(ColumnarValue::Array(results)),
-            None => metered(|| self.call_for_each_row(&columns, rows)),
+            None => metered(|| match self.call_for_each_value(&columns)? {
+                Some(results) => Ok(results),
+                None => self.call_for_each_row(&columns, rows),
+            })
+            .map(ColumnarValue::Array),
         }
     }
 }
@@ -137,12 +146,41 @@ impl Function {
     }
 
     fn call_for_batch(&self, columns: &[ArrayRef], rows: usize) -> Option<ArrayRef> {
-        let is_supported = matches!(self.program.form(), Form::Bool | Form::Int | Form::Float);
+        let is_supported =
+            matches!(self.program.form(), Form::Bool | Form::Int | Form::Float | Form::Text);
         let expr = self.program.expression().filter(|_| is_supported)?;
         Batch::new(columns, rows)?.values(expr).filter(|it| *it.data_type() == self.result)
     }
 
-    fn call_for_each_row(&self, columns: &[ArrayRef], rows: usize) -> Result<ColumnarValue> {
+    /// Calls a program of one column once for each distinct value, if the values repeat.
+    fn call_for_each_value(&self, columns: &[ArrayRef]) -> Result<Option<ArrayRef>> {
+        let [column] = columns else { return Ok(None) };
+        let rows = column.len();
+        let is_worthwhile = rows >= DICTIONARY_ROWS_MIN
+            && widths::of_array(column) <= rows * DICTIONARY_VALUE_BYTES_MAX
+            && !column.data_type().is_floating()
+            && !self.program.is_volatile();
+        let encoding =
+            DataType::Dictionary(DataType::UInt32.into(), column.data_type().clone().into());
+        let Some(Ok(dictionary)) = is_worthwhile.then(|| cast(column, &encoding)) else {
+            return Ok(None);
+        };
+        let dictionary = dictionary.as_dictionary::<UInt32Type>();
+        let (mut keys, mut values) = (dictionary.keys().clone(), Arc::clone(dictionary.values()));
+        let Some(null_key) = u32::try_from(values.len()).ok().filter(|_| values.len() <= rows / 2)
+        else {
+            return Ok(None);
+        };
+        if keys.null_count() > 0 {
+            keys = keys.iter().map(|key| key.unwrap_or(null_key)).collect();
+            values = concat(&[&values, &new_null_array(values.data_type(), 1)])?;
+        }
+        let results = self.call_for_each_row(std::slice::from_ref(&values), values.len())?;
+        let is_small = widths::widest(&results) * rows <= BATCH_BYTES;
+        Ok(is_small.then(|| take(&results, &keys, None)).transpose()?)
+    }
+
+    fn call_for_each_row(&self, columns: &[ArrayRef], rows: usize) -> Result<ArrayRef> {
         let mut charge = scratch::charge(0)?;
         let mut inputs = Vec::new();
         let mut results = Vec::with_capacity(rows);
@@ -170,9 +208,9 @@ impl Function {
         }
         let array = arrays::collect(self.program.form(), &results);
         if let Some(mut charge) = charge {
-            charge.resize(crate::widths::of_array(&array))?;
+            charge.resize(widths::of_array(&array))?;
             scratch::keep(charge);
         }
-        Ok(ColumnarValue::Array(array))
+        Ok(array)
     }
 }

@@ -23,7 +23,8 @@ use crate::decode::Decoder;
 use crate::estimate::{Sample, Sampling};
 use crate::leaf::Leaf;
 use crate::limits::{
-    BATCH_BYTES, SAMPLE_TIME_MAX, SEGMENTED_PAGE_BYTES_MIN, STAGE_MEMORY_BYTES, WIDE_BATCH_ROWS,
+    BATCH_BYTES, PAGE_BYTES, SAMPLE_TIME_MAX, SEGMENTED_PAGE_BYTES_MIN, STAGE_MEMORY_BYTES,
+    WIDE_BATCH_ROWS,
 };
 use crate::memory::{Account, Charge};
 use crate::pump::{Feed, Pump};
@@ -47,6 +48,7 @@ pub(super) struct Prepared {
 pub(super) struct Wanted<'a> {
     /// The size of a page; `None` for the whole result.
     pub(super) page_bytes: Option<usize>,
+    pub(super) has_rare_groups: bool,
     /// The time at which to stop reading, even if the page is not full.
     pub(super) pause_at: Option<Instant>,
     pub(super) sieves: Vec<Sieve>,
@@ -68,6 +70,15 @@ struct Feeding<'a> {
 
 /// The groups of a page may take this many times its size while they are collected.
 const GROUPS_PER_PAGE: usize = 3;
+/// The memory for groups that rarely repeat, which should stay in the processor's cache.
+const RARE_GROUPS_BYTES: usize = 1 << 20;
+
+/// The memory for the groups of a result that is not paged. Groups that take more than a few bytes
+/// for each row of the shard merge too few rows to be worth combining on the way.
+fn whole_groups_bytes(rows: &Rows<'_>) -> usize {
+    let rows = usize::try_from(rows.estimated_rows()).unwrap_or(usize::MAX);
+    rows.saturating_mul(8).clamp(GROUPS_PER_PAGE * PAGE_BYTES, STAGE_MEMORY_BYTES)
+}
 
 fn after_key(key: Bytes) -> Pause {
     Pause { key: key.into(), cursor: None }
@@ -125,8 +136,9 @@ impl Prepared {
         let batch_bytes = BATCH_BYTES.min(page_bytes);
         // An aggregation emits its groups early when it reaches its limit, which ends the page.
         let (limit, bytes_max) = match (self.stage.has_groups(), wanted.page_bytes) {
+            (true, Some(bytes)) if wanted.has_rare_groups => (RARE_GROUPS_BYTES, bytes),
             (true, Some(bytes)) => (GROUPS_PER_PAGE * bytes.max(SEGMENTED_PAGE_BYTES_MIN), 1),
-            (true, None) => (STAGE_MEMORY_BYTES, 1),
+            (true, None) => (whole_groups_bytes(rows), 1),
             (false, Some(bytes)) if !is_rows => {
                 (STAGE_MEMORY_BYTES, bytes.max(SEGMENTED_PAGE_BYTES_MIN))
             }

@@ -29,6 +29,7 @@ mod memory;
 mod mixed;
 mod monoids;
 mod postgres;
+mod programs;
 mod redis;
 mod reference;
 mod repeated;

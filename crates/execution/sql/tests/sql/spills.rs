@@ -71,6 +71,24 @@ async fn an_aggregation_with_too_many_groups_for_one_response_is_read_in_pages()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_groups_of_all_shards_are_merged_in_files_if_they_do_not_fit_in_memory() {
+    let (node, data) = on_disk(2).await;
+    let name = |n: usize| (n % 1_000 > 0).then(|| format!("{:05}", n % 50_000).repeat(100));
+    let row = |n: usize| json!({ "name": name(n), "n": n });
+    loaded(&node, "t", "name:text n:integer", (0..60_000).map(row)).await;
+    let query = "select count(*), count(name), sum(rows), max(rows), sum(total) \
+                 from (select name, count(*) as rows, sum(n) as total from t group by name)";
+    let short = sql_with(&node, Limits { memory_bytes: 16 << 20, ..LIMITS });
+    for sql in [&sql(&node), &short] {
+        assert_eq!(text(sql, query).await.as_deref(), Ok("49951,49950,60000,60,1799970000"));
+    }
+    let plan = text(&short, &format!("explain analyze {query}")).await;
+    assert!(plan.as_ref().is_ok_and(|plan| plan.contains("Spilled Bytes")), "{plan:?}");
+    wait_until("the files are removed", async || scratch_files(data.path()).is_empty()).await;
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_query_without_a_deadline_runs_for_as_long_as_it_makes_progress() {
     let (node, _data) = on_disk(1).await;
     loaded(&node, "t", "n:integer", (0..60).map(|n| json!({ "n": n, "pad": "x".repeat(1 << 20) })))

@@ -33,9 +33,9 @@ use futures::future::{BoxFuture, try_join};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 
-use super::build::{Bounded, Build, HASH_ENTRY_BYTES, noting};
-use super::partitions::{DEPTH_MAX, Partition, Partitions};
+use super::build::{Bounded, Build, noting};
 use crate::estimate::estimate;
+use crate::guard::partitions::{DEPTH_MAX, HASH_ENTRY_BYTES, Partition, Partitions};
 use crate::guard::{Intake, merged};
 use crate::leaf::{Leaf, Origin};
 use crate::pushdown::{Scanned, index_of, trace, with_sieves};

@@ -4,15 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use datafusion::arrow::array::{ArrayRef, RecordBatch};
+use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::Result;
-use datafusion::common::float_semantics::normalize_floats;
-use datafusion::common::hash_utils::{RandomState, create_hashes};
 use datafusion::error::DataFusionError;
 use datafusion::execution::TaskContext;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
-use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -20,16 +17,12 @@ use parking_lot::Mutex;
 
 use super::pending::Pending;
 use crate::guard::account_of;
+use crate::guard::partitions::{HASH_ENTRY_BYTES, Keys, evaluate, hashes};
 use crate::limits::JOIN_BATCH_BYTES;
 use crate::widths;
 
 /// Counters by which the most frequent join key is estimated.
 const KEY_BUCKETS: usize = 1 << 15;
-/// An upper bound on the bytes that a row takes in the hash table of a join.
-pub(super) const HASH_ENTRY_BYTES: usize = 44;
-
-/// The join keys of one input.
-pub(super) type JoinKeys = [Arc<dyn PhysicalExpr>];
 
 /// The build side, until the join takes it.
 #[derive(Debug)]
@@ -57,7 +50,7 @@ impl Build {
     /// is set, stops and returns the rows so far with `false`.
     pub(super) async fn read(
         input: &mut SendableRecordBatchStream,
-        keys: &JoinKeys,
+        keys: &Keys,
         may_spill: bool,
         context: &TaskContext,
     ) -> Result<(Self, bool)> {
@@ -144,18 +137,6 @@ pub(super) fn noting(
     let schema = rows.schema();
     let rows = rows.inspect(move |_| has_emitted.store(true, Ordering::Relaxed));
     Box::pin(RecordBatchStreamAdapter::new(schema, rows))
-}
-
-pub(super) fn evaluate(keys: &JoinKeys, batch: &RecordBatch) -> Result<Vec<ArrayRef>> {
-    let values = keys.iter().map(|key| key.evaluate(batch)?.into_array(batch.num_rows()));
-    values.map(|values| Ok(normalize_floats(&values?))).collect()
-}
-
-/// Returns the hash of each row, or nothing if there are no keys.
-pub(super) fn hashes(keys: &[ArrayRef]) -> Result<Vec<u64>> {
-    let mut hashes = vec![0; keys.first().map_or(0, |key| key.len())];
-    create_hashes(keys, &RandomState::default(), &mut hashes)?;
-    Ok(hashes)
 }
 
 /// An upper bound on the bytes of any row.

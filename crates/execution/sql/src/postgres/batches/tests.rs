@@ -23,7 +23,7 @@ const TYPES: [Type; 8] = [
     Type::NUMERIC,
     Type::TEXT,
 ];
-const SCALARS: [&str; 18] = [
+const SCALARS: [&str; 24] = [
     "s * s + i - b",
     "-s",
     "-b",
@@ -42,6 +42,12 @@ const SCALARS: [&str; 18] = [
     "case when g <> 0 then f / g end",
     "coalesce(f, g, 1.5)",
     "x >= 'ab' and i is null",
+    "substring(x from 2 for 1)",
+    "substr(x, 2) = left(x, 0)",
+    "left(x, 1) in ('a', 'b')",
+    "i + 1 <> all (array[0, 2, null])",
+    "f > any (array[-0.0, 3]::float8[])",
+    "m * 2 = any (array[0.02, -5]) or b = all ('{}')",
 ];
 const SUMMANDS: [&str; 4] = [
     "m * (1 - n) * (1 + n)",

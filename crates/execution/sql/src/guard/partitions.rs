@@ -1,22 +1,24 @@
-//! Divides an input of a join among files by the hash of its keys. Matching rows of the two inputs
-//! end up in corresponding files, which can then be joined pair by pair.
+//! Divides the input of a join or an aggregation among files by the hash of its keys. Rows with
+//! equal keys end up in corresponding files, which can then be processed one by one.
 
 use std::io::{BufReader, BufWriter};
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, AsArray, RecordBatch, UInt32Array};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
 use datafusion::arrow::buffer::NullBuffer;
 use datafusion::arrow::compute::take_record_batch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::ipc::reader::StreamReader;
 use datafusion::arrow::ipc::writer::StreamWriter;
 use datafusion::common::Result;
+use datafusion::common::float_semantics::normalize_floats;
+use datafusion::common::hash_utils::{RandomState, create_hashes};
+use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::SendableRecordBatchStream;
 use datafusion::physical_plan::coop::make_cooperative;
 use datafusion::physical_plan::stream::{EmptyRecordBatchStream, RecordBatchStreamAdapter};
 use futures::stream;
 
-use super::build::{HASH_ENTRY_BYTES, JoinKeys, evaluate, hashes};
 use crate::spill::{Disk, Spill};
 
 /// The bits of the hash that select a file.
@@ -24,11 +26,16 @@ const BITS: u32 = 4;
 const FILES: usize = 1 << BITS;
 /// How many times the rows may be divided. Rows with the same key can never be separated.
 pub(super) const DEPTH_MAX: u32 = 3;
+/// An upper bound on the bytes that a row takes in a hash table.
+pub(super) const HASH_ENTRY_BYTES: usize = 44;
+
+/// The keys of one input.
+pub(super) type Keys = [Arc<dyn PhysicalExpr>];
 
 /// The files of one input while they are written.
 pub(super) struct Partitions<'a> {
     files: Vec<(Partition, Option<StreamWriter<BufWriter<Spill>>>)>,
-    keys: &'a JoinKeys,
+    keys: &'a Keys,
     /// How many times these rows have been divided before.
     depth: u32,
     /// Whether rows with a null key match nothing, so that they can go to any file.
@@ -46,7 +53,7 @@ impl<'a> Partitions<'a> {
     pub(super) fn new(
         disk: &Disk,
         schema: &SchemaRef,
-        keys: &'a JoinKeys,
+        keys: &'a Keys,
         depth: u32,
         spreads_nulls: bool,
     ) -> Self {
@@ -126,4 +133,16 @@ impl Partition {
             });
         Ok(make_cooperative(Box::pin(RecordBatchStreamAdapter::new(schema, stream::iter(batches)))))
     }
+}
+
+pub(super) fn evaluate(keys: &Keys, batch: &RecordBatch) -> Result<Vec<ArrayRef>> {
+    let values = keys.iter().map(|key| key.evaluate(batch)?.into_array(batch.num_rows()));
+    values.map(|values| Ok(normalize_floats(&values?))).collect()
+}
+
+/// Returns the hash of each row, or nothing if there are no keys.
+pub(super) fn hashes(keys: &[ArrayRef]) -> Result<Vec<u64>> {
+    let mut hashes = vec![0; keys.first().map_or(0, |key| key.len())];
+    create_hashes(keys, &RandomState::default(), &mut hashes)?;
+    Ok(hashes)
 }
