@@ -169,19 +169,18 @@ impl<'a> Analyzer<'a> {
         items: Vec<Vec<Expr>>,
         is_negated: bool,
     ) -> Result<Expr> {
-        let (mut fixed, mut others): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| {
+        let is_fixed = |item: &Vec<Expr>| {
             let is_column = |part: &Expr| self.has_role(part, Role::Source);
             matches!((left.as_slice(), item.as_slice()), ([left], [only])
                 if !only.contains(&is_column) && !self.is_list_parameter(left, only))
+        };
+        let fixed = items.iter().filter(|item| is_fixed(item)).flatten();
+        let types: Vec<Type> = left.iter().chain(fixed).map(|expr| expr.ty).collect();
+        let common = common_type(&types, "IN").ok().filter(|ty| {
+            types.len() > left.len() + 1 && *ty != Type::RECORD && array_of(*ty).is_ok()
         });
-        let types: Vec<Type> =
-            left.iter().chain(fixed.iter().flatten()).map(|expr| expr.ty).collect();
-        let common = common_type(&types, "IN")
-            .ok()
-            .filter(|ty| fixed.len() > 1 && *ty != Type::RECORD && array_of(*ty).is_ok());
-        if common.is_none() {
-            others.append(&mut fixed);
-        }
+        let (fixed, others): (Vec<_>, Vec<_>) =
+            items.into_iter().partition(|item| common.is_some() && is_fixed(item));
         let mut shared = Shared::default();
         if others.len() + usize::from(common.is_some()) > 1 {
             self.share_stable(&mut left, &mut shared)?;

@@ -204,7 +204,11 @@ fn may_lift(select: &Select, target: &Expr, call: &Aggregate) -> bool {
     let own = select.columns();
     let is_outer =
         |expr: &Expr| matches!(expr.kind, ExprKind::Column(id) if own.iter().all(|it| it.id != id));
-    select.filter.as_ref().is_some_and(|filter| filter.contains(&is_outer))
+    // Each use would run the subquery again.
+    let mut uses = 0;
+    target.walk(&mut |expr| uses += usize::from(expr.kind == ExprKind::Column(call.column.id)));
+    select.filter.as_ref().is_some_and(|it| it.contains(&is_outer) && !it.is_volatile())
+        && uses == 1
         && select.windows.is_empty()
         && select.set_calls.is_empty()
         && !(target.is_volatile() || target.has_subquery())

@@ -36,17 +36,20 @@ async fn an_expression_over_a_correlated_total_reads_the_outer_rows_once() {
     let query = |target: &str| {
         format!(
             "with unused as (select median(1)) select (select {target} from t b \
-             where b.g = a.g + 1) from t a where a.n in (0, 1, 4) order by a.g, a.n"
+             where b.g = a.g and b.n < 4) from t a where a.n in (1, 4) order by a.g, a.n"
         )
     };
     for (target, expected) in [
-        ("70 / sum(b.n)::int", "14 14 5 5 null"),
-        ("count(*) + a.g", "2 2 3 3 2"),
-        ("coalesce(max(b.n), -1)", "4 4 10 10 -1"),
+        ("70 / sum(b.n)::int", "70 70 null"),
+        ("count(*) + a.g", "2 2 2"),
+        ("coalesce(max(b.n), -1)", "1 1 -1"),
     ] {
         assert_eq!(text(&sql, &query(target)).await.as_deref(), Ok(expected), "{target}");
         let plan = text(&sql, &format!("explain {}", query(target))).await.unwrap();
-        assert_eq!(plan.matches("Scan on t").count(), 2, "{plan}");
+        assert_eq!(plan.matches("Scan on t a").count(), 1, "{plan}");
     }
+    let repeated = "with unused as (select median(1)) select bool_and((select count(*) = count(*) \
+                    from t b where b.g = a.g and random() < 0.5)) from t a";
+    assert_eq!(text(&sql, repeated).await.as_deref(), Ok("true"));
     node.shutdown().await;
 }

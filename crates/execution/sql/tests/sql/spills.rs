@@ -84,6 +84,8 @@ async fn the_groups_of_all_shards_are_merged_in_files_if_they_do_not_fit_in_memo
     }
     let plan = text(&short, &format!("explain analyze {query}")).await;
     assert!(plan.as_ref().is_ok_and(|plan| plan.contains("Spilled Bytes")), "{plan:?}");
+    let plan = text(&sql(&node), &format!("explain analyze {query}")).await;
+    assert!(plan.as_ref().is_ok_and(|plan| !plan.contains("Spilled Bytes")), "{plan:?}");
     wait_until("the files are removed", async || scratch_files(data.path()).is_empty()).await;
     node.shutdown().await;
 }
