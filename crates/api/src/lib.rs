@@ -61,6 +61,9 @@ pub const EXACT_METADATA: &str = "breccia-exact";
 /// Request metadata for a scan, whose value `none` allows the rows to be returned in any order. The
 /// cost of a page then does not grow with the number of shards.
 pub const ORDER_METADATA: &str = "breccia-order";
+/// Request metadata for a scan, whose value `true` makes all its pages come from one snapshot. The
+/// snapshot lasts as long as the stream, so the scan cannot be resumed from a cursor.
+pub const SNAPSHOT_METADATA: &str = "breccia-snapshot";
 /// Request metadata for a scan, such as `2/8`, that selects one of several equal shares of the
 /// slots.
 pub const PART_METADATA: &str = "breccia-part";

@@ -7,7 +7,9 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use breccia_api::{EXACT_METADATA, ORDER_METADATA, PAGE_TIMEOUT_METADATA, PART_METADATA, v1};
+use breccia_api::{
+    EXACT_METADATA, ORDER_METADATA, PAGE_TIMEOUT_METADATA, PART_METADATA, SNAPSHOT_METADATA, v1,
+};
 use breccia_types::{Timestamp, changes};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt, try_unfold};
@@ -22,8 +24,8 @@ use crate::request::{ReadOperation, Request};
 use crate::retry::READ_DEADLINE_MAX;
 use crate::row::{Cursor, Page, Row, RowVersion};
 
-/// Reads rows in key order across all shards. A scan is not a snapshot: a row that is written
-/// during the scan appears if the scan has not reached its key yet.
+/// Reads rows in key order across all shards. Unless the scan asks for a snapshot, a row that is
+/// written during the scan appears if the scan has not reached its key yet.
 #[derive(Debug, Clone)]
 pub struct Scan {
     pub(crate) message: v1::ScanRequest,
@@ -32,6 +34,7 @@ pub struct Scan {
     /// The value of [`EXACT_METADATA`], if it is sent.
     pub(crate) exact: Option<&'static str>,
     pub(crate) is_unordered: bool,
+    pub(crate) is_snapshot: bool,
     pub(crate) part: Option<changes::Part>,
 }
 
@@ -66,6 +69,13 @@ impl Request<Scan> {
     /// The versions of a row still follow one another, newest first.
     pub const fn unordered(mut self) -> Self {
         self.operation.is_unordered = true;
+        self
+    }
+
+    /// Reads all rows from one snapshot, which has all or nothing of each transaction. The scan
+    /// then fails instead of resuming if it loses a node, and after a pause of an hour.
+    pub const fn snapshot(mut self) -> Self {
+        self.operation.is_snapshot = true;
         self
     }
 
@@ -146,7 +156,7 @@ impl Request<Scan> {
     }
 
     fn pages_of<P: Part>(self) -> BoxStream<'static, Result<Page<P::Row>, Error>> {
-        let Scan { message, rows_max, exact, is_unordered, part } = self.operation;
+        let Scan { message, rows_max, exact, is_unordered, is_snapshot, part } = self.operation;
         let call = self.caller.reading(None);
         let progress = Progress { message, rows_left: rows_max, is_at_end: false };
         let pages = Pages::<P> {
@@ -154,6 +164,7 @@ impl Request<Scan> {
             call,
             exact,
             is_unordered,
+            is_snapshot,
             part,
             progress,
             open: None,
@@ -218,6 +229,7 @@ struct Pages<P> {
     call: Call,
     exact: Option<&'static str>,
     is_unordered: bool,
+    is_snapshot: bool,
     part: Option<changes::Part>,
     progress: Progress,
     /// The current stream of pages, and the node that sends it.
@@ -271,6 +283,11 @@ impl<P: Part> Pages<P> {
         }
         if let Some(part) = self.part.and_then(|part| part.to_string().parse().ok()) {
             request.metadata_mut().insert(PART_METADATA, part);
+        }
+        if self.is_snapshot {
+            request
+                .metadata_mut()
+                .insert(SNAPSHOT_METADATA, AsciiMetadataValue::from_static("true"));
         }
         if self.is_unordered {
             request.metadata_mut().insert(ORDER_METADATA, AsciiMetadataValue::from_static("none"));

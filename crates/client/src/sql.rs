@@ -81,10 +81,7 @@ impl Request<Query> {
         self
     }
 
-    /// Makes the query see every transaction completely or not at all, by setting its consistency
-    /// to [`Consistency::Snapshot`]. Transactions across shards pause briefly while it starts.
-    ///
-    /// Such a query needs every shard, and is rejected if it also allows a partial result.
+    /// Makes the query read one snapshot, which is the default.
     pub const fn consistent(self) -> Self {
         self.consistency(Consistency::Snapshot)
     }

@@ -143,7 +143,14 @@ impl Table {
     /// ```
     pub fn scan(&self) -> Request<Scan> {
         let message = v1::ScanRequest { table: self.name(), ..Default::default() };
-        self.request(Scan { message, rows_max: None, exact: None, is_unordered: false, part: None })
+        self.request(Scan {
+            message,
+            rows_max: None,
+            exact: None,
+            is_unordered: false,
+            is_snapshot: false,
+            part: None,
+        })
     }
 
     /// Reduces all rows to one value, on the nodes that store them. The reduction is `count`,

@@ -13,6 +13,7 @@ use futures::future::{BoxFuture, join_all};
 use crate::access::identity::Identity;
 use crate::base::names::TableNames;
 use crate::handles::ClusterHandle;
+use crate::requests::snapshots::rows::RowView;
 use crate::shared::NodeShared;
 use crate::storage::local::LocalShard;
 use crate::{cluster, requests, storage};
@@ -43,6 +44,8 @@ pub struct Node {
     pub(crate) hides_reasons: bool,
     /// The names that the caller's transaction block has changed.
     pub(crate) names: Option<Arc<TableNames>>,
+    /// The states from which this handle reads rows, unless these are simply the present ones.
+    pub(crate) view: Option<Arc<RowView>>,
 }
 
 /// A reference to a node that does not keep the node open.
@@ -87,7 +90,14 @@ impl Node {
     /// Creates a handle for the process itself, with full permissions and linearizable reads.
     pub(crate) const fn of(inner: Arc<NodeInner>) -> Self {
         let consistency = Consistency::Linearizable;
-        Self { inner, consistency, identity: Identity::Internal, hides_reasons: false, names: None }
+        Self {
+            inner,
+            consistency,
+            identity: Identity::Internal,
+            hides_reasons: false,
+            names: None,
+            view: None,
+        }
     }
 
     /// Shuts the node down. The node transfers leadership of its shards where that is possible at
@@ -176,7 +186,10 @@ impl Node {
     /// Returns the placement: the slots of each shard, and the nodes that hold its replicas.
     #[must_use]
     pub fn placement(&self) -> Arc<Placement> {
-        self.inner.shared.view.placement()
+        match self.view.as_deref() {
+            Some(RowView::Pinned { placement, .. }) => Arc::clone(placement),
+            _ => self.inner.shared.view.placement(),
+        }
     }
 
     /// Whether the node is ready for reads and writes. A ready node accepts writes, and each of its

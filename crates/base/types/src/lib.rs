@@ -42,6 +42,8 @@ pub mod reduce;
 pub mod strings;
 mod trace;
 pub mod transaction;
+#[doc(hidden)]
+pub mod validity;
 mod violation;
 pub mod wire;
 

@@ -109,6 +109,14 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
+    /// Whether a key is in the range.
+    #[must_use]
+    pub fn contains(&self, key: &[u8]) -> bool {
+        key.starts_with(&self.prefix)
+            && self.from.as_deref().is_none_or(|from| from <= key)
+            && self.to.as_deref().is_none_or(|to| key < to)
+    }
+
     /// Creates a range that contains only this key.
     #[must_use]
     pub fn only(key: Bytes) -> Self {

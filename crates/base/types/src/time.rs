@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// A point in time, in microseconds since 1970-01-01T00:00:00Z. Earlier times are negative.
@@ -187,6 +188,9 @@ impl Clock for ManualClock {
     }
 }
 
+/// The first byte of a message that carries its sender's time.
+const STAMPED: u8 = u8::MAX;
+
 /// The node's clock, which follows the wall clock but never runs backward.
 ///
 /// Entries get their timestamps from this clock, and reads evaluate expiry against it. A read that
@@ -199,6 +203,9 @@ impl Clock for ManualClock {
 pub struct NodeClock {
     source: Box<dyn Clock>,
     latest: AtomicI64,
+    /// The part of `latest` that other nodes may adopt: it comes from logs and leaders alone.
+    shared: AtomicI64,
+    is_sharing: AtomicBool,
     correction: AtomicI64,
     is_settled: AtomicBool,
 }
@@ -211,6 +218,8 @@ impl NodeClock {
         Self {
             source,
             latest: AtomicI64::new(floor.as_micros()),
+            shared: AtomicI64::new(floor.as_micros()),
+            is_sharing: AtomicBool::new(false),
             correction: AtomicI64::new(0),
             is_settled: AtomicBool::new(true),
         }
@@ -287,7 +296,48 @@ impl NodeClock {
     /// Ensures that all later timestamps are after `seen`, which another node's clock issued. This
     /// clock jumps forward if it is behind.
     pub fn advance_past(&self, seen: Timestamp) {
-        self.latest.fetch_max(seen.as_micros(), Ordering::SeqCst);
+        if seen.as_micros() > self.shared.load(Ordering::SeqCst) {
+            self.latest.fetch_max(seen.as_micros(), Ordering::SeqCst);
+            self.shared.fetch_max(seen.as_micros(), Ordering::SeqCst);
+        }
+    }
+
+    /// Returns a time that precedes all later timestamps of this node, and of every node that
+    /// receives a later message from it. Only the leader of a shard may call this.
+    #[must_use]
+    pub fn horizon(&self) -> Timestamp {
+        let now = if self.is_settled() { self.now() } else { self.latest() };
+        self.shared.fetch_max(now.as_micros(), Ordering::SeqCst);
+        now
+    }
+
+    /// Makes [`NodeClock::stamp`] add the time. All nodes must be able to read it.
+    pub fn begin_sharing(&self) {
+        if !self.is_sharing.load(Ordering::Relaxed) {
+            self.is_sharing.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Prefixes a message to another node with this clock's time, so that whatever the message
+    /// causes gets a later timestamp. The message must begin with a version below 255.
+    #[must_use]
+    pub fn stamp(&self, message: Bytes) -> Bytes {
+        if !self.is_sharing.load(Ordering::Relaxed) {
+            return message;
+        }
+        let time = self.shared.load(Ordering::SeqCst).to_be_bytes();
+        [&[STAMPED], time.as_slice(), &message].concat().into()
+    }
+
+    /// Removes the prefix that [`NodeClock::stamp`] may have added, and advances past its time.
+    #[must_use]
+    pub fn receive(&self, message: Bytes) -> Bytes {
+        let Some((&[STAMPED, time @ ..], rest)) = message.split_first_chunk::<9>() else {
+            return message;
+        };
+        self.advance_past(Timestamp(i64::from_be_bytes(time)));
+        self.begin_sharing();
+        message.slice_ref(rest)
     }
 
     /// Issues a timestamp that is later than all earlier ones, and reserves the `reserved`
@@ -305,7 +355,10 @@ impl NodeClock {
                 Ordering::SeqCst,
                 Ordering::SeqCst,
             ) {
-                Ok(_) => return Timestamp(first),
+                Ok(_) => {
+                    self.shared.fetch_max(last, Ordering::SeqCst);
+                    return Timestamp(first);
+                }
                 Err(actual) => latest = actual,
             }
         }
@@ -411,5 +464,19 @@ mod tests {
         assert_eq!(Timestamp::from_micros(-1).as_millis(), -1);
         assert_eq!(Timestamp::from_micros(1_999).as_millis(), 1);
         assert_eq!(Timestamp::from_millis(i64::MAX), None);
+    }
+
+    #[test]
+    fn a_message_carries_the_times_of_logs_and_leaders_but_not_a_wall_clock() {
+        let clock =
+            |wall| NodeClock::new(Box::new(ManualClock::new(Timestamp(wall))), Timestamp(1));
+        let (ahead, behind, message) = (clock(900), clock(100), Bytes::from_static(b"\x01m"));
+        assert_eq!(behind.receive(ahead.stamp(message.clone())), message);
+        ahead.begin_sharing();
+        assert_eq!(ahead.now(), Timestamp(900));
+        assert_eq!(ahead.stamp(message.clone()), b"\xff\0\0\0\0\0\0\0\x01\x01m"[..]);
+        assert_eq!(ahead.horizon(), Timestamp(900));
+        assert_eq!(behind.receive(ahead.stamp(message.clone())), message);
+        assert_eq!(behind.timestamp(0), Timestamp(901));
     }
 }

@@ -67,6 +67,10 @@ pub(crate) struct ExportArgs {
     /// Write the rows in any order, which is faster in a cluster with more than 16 shards
     #[arg(long)]
     unordered: bool,
+    /// Read each page as it is at that time, instead of one snapshot. The export then continues if
+    /// a node fails, but can have part of a transaction
+    #[arg(long)]
+    live: bool,
     /// Write only one of N equal shares of the keys, such as 2/8, so that several machines can
     /// export a table together. Each needs its own --to
     #[arg(long, value_name = "I/N")]
@@ -161,6 +165,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
             _ => table.scan().exact(),
         };
         let scan = if args.unordered { scan.unordered() } else { scan };
+        let scan = if args.live { scan } else { scan.snapshot() };
         let scan = set(scan, args.part, Request::<Scan>::part);
         scan.prefix(prefix).page_rows(PAGE_ROWS).deadline(args.server.page_timeout())
     };
@@ -177,12 +182,17 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
         anyhow::Ok((writer, progress::spinner(&format!("exporting {}", args.table))))
     };
     let progress = |rows, what| format!("exporting {}: {rows} {what}", args.table);
+    // The node has accepted the same arguments for the first page.
+    let lost = |failure: Failure| match failure.exit() {
+        Exit::Fix if !args.live => Failure::new(Exit::Retry, format!("{failure}, or use --live")),
+        _ => failure,
+    };
     let (writer, bar) = match args.selection.versions(options) {
         Versions::Latest => {
             let open = |prefix: &[u8]| scan(prefix).pages();
             let mut pages = start(&server, &args, &range, open).await?;
             let (mut writer, bar) = begin()?;
-            while let Some(page) = pages.next().await? {
+            while let Some(page) = pages.next().await.map_err(lost)? {
                 for row in page.rows {
                     match omits_members(&args.table, &row) {
                         true => write_collection(&server, &table, &row, &mut writer).await?,
@@ -197,7 +207,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
             let open = |prefix: &[u8]| scan(prefix).version_pages();
             let mut pages = start(&server, &args, &range, open).await?;
             let (mut writer, bar) = begin()?;
-            while let Some(page) = pages.next().await? {
+            while let Some(page) = pages.next().await.map_err(lost)? {
                 page.rows.into_iter().try_for_each(|row| writer.write_version(row))?;
                 bar.set_message(progress(writer.rows, "versions"));
             }

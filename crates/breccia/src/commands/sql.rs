@@ -60,9 +60,8 @@ pub(crate) struct SqlArgs {
     /// Return a partial result if a shard cannot be read in time, and report the missing shard
     #[arg(long)]
     allow_partial: bool,
-    /// See every transaction completely or not at all; transactions across shards pause briefly
-    /// while the query starts
-    #[arg(long, conflicts_with_all = ["allow_partial", "stale"])]
+    /// Read one snapshot, which is the default
+    #[arg(long, hide = true, conflicts_with = "stale")]
     consistent: bool,
     /// Run a statement that changes rows or tables; Ctrl-C cancels it
     #[arg(long, conflicts_with_all = ["skip_unfit_rows", "allow_partial", "consistent", "stale"])]

@@ -48,22 +48,51 @@ fn lines(keys: std::ops::Range<usize>) -> String {
     keys.map(|key| format!("{{\"key\":\"{key:06}\",\"value\":\"v{key:01000}\"}}\n")).collect()
 }
 
+/// Starts an export of `t`, and calls `meanwhile` once it has written a line.
+fn export(folder: &Path, arguments: &[&str], meanwhile: impl FnOnce()) -> Said {
+    let mut command = breccia(folder);
+    command.args(["export", "t", "--rows-only"]).args(arguments);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut export = Process::start(&mut command).expect("starts");
+    let mut stream = BufReader::new(export.pipes().stdout.take().expect("piped"));
+    let mut out = String::new();
+    stream.read_line(&mut out).expect("reads");
+    meanwhile();
+    stream.read_to_string(&mut out).expect("reads");
+    let status = export.wait(PATIENCE).expect("waits").expect("ends");
+    let err = std::io::read_to_string(export.pipes().stderr.take().expect("piped"));
+    Said { code: status.code().expect("a code"), out, err: err.expect("text") }
+}
+
 #[test]
-fn an_export_and_an_import_outlive_a_node_that_hangs_or_dies() {
+fn an_export_has_the_rows_of_its_start_or_fails() {
+    const ROWS: usize = 40_000;
+    let mut cluster = Cluster::start();
+    cluster.wait_until_each_node_leads();
+    let all = Vec::from_iter(cluster.nodes.iter().map(|node| node.http.clone())).join(",");
+    let (folder, servers) = (cluster.folders[0].path(), ["--server", &all]);
+    let import = |lines: &str| {
+        cluster.nodes[1].run_with(&["import", "t", "-"], lines.as_bytes()).ok();
+    };
+    import(&lines(0..ROWS));
+
+    let overwrite = || import(&lines(ROWS - 500..ROWS + 500).replace(":\"v", ":\"w"));
+    let exported = export(folder, &servers, overwrite).ok();
+    assert!(exported == lines(0..ROWS), "{} lines", exported.lines().count());
+
+    let failed = export(folder, &servers, || _ = cluster.nodes.remove(0).end_by(Signal::KILL));
+    assert!(failed.code == 5 && failed.err.contains("--live"), "{}: {}", failed.code, failed.err);
+}
+
+#[test]
+fn a_live_export_and_an_import_outlive_a_node_that_hangs_or_dies() {
     let mut cluster = Cluster::start();
     let folder = cluster.folders[0].path();
     let all = Vec::from_iter(cluster.nodes.iter().map(|node| node.http.clone())).join(",");
     cluster.nodes[1].run_with(&["import", "t", "-"], lines(0..8_000).as_bytes()).ok();
 
-    let mut command = breccia(folder);
-    command.args(["export", "t", "--rows-only"]).env("BRECCIA_SERVER", &all).stdout(Stdio::piped());
-    let mut export = Process::start(&mut command).expect("starts");
-    let mut out = BufReader::new(export.pipes().stdout.take().expect("piped"));
-    let mut exported = String::new();
-    out.read_line(&mut exported).expect("reads");
-    cluster.nodes[0].signal(Signal::STOP);
-    out.read_to_string(&mut exported).expect("reads");
-    assert!(export.wait(PATIENCE).expect("waits").expect("ends").success());
+    let hang = || cluster.nodes[0].signal(Signal::STOP);
+    let exported = export(folder, &["--live", "--server", &all], hang).ok();
     assert!(exported == lines(0..8_000), "{} lines", exported.lines().count());
     cluster.nodes[0].signal(Signal::CONT);
     cluster.wait_until_whole();

@@ -41,8 +41,9 @@ fn assert_indexed(node: &Node, table: &str) {
     let explain = format!("explain analyze {query}");
     let plan = node.run(&["sql", "--format", "csv", &explain]).ok();
     assert!(plan.contains("Index Scan") && plan.contains("read=1 shards=2"), "{plan}");
-    // A consistent query runs in the analytical engine.
-    let plan = node.run(&["sql", "--consistent", "--format", "csv", &explain]).ok();
+    // Only the analytical engine has `median`.
+    let explain = format!("explain analyze with unused as (select median(1)) {query}");
+    let plan = node.run(&["sql", "--format", "csv", &explain]).ok();
     assert!(plan.contains("used the index on 2 of 2 shards"), "{plan}");
 }
 

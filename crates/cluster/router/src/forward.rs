@@ -43,7 +43,8 @@ impl RouterState {
             time_left,
             body: request.body.clone(),
         };
-        let call = Call { method: METHOD, body: forwarded.encode(), timeout: time_left };
+        let call =
+            Call { method: METHOD, body: self.stamped(forwarded.encode()), timeout: time_left };
         let waiting = trace::wait_for_peer(began.into_std());
         let replied = timeout_at(request.deadline, self.transport.call(to, call)).await;
         let ended = Instant::now();
@@ -68,7 +69,7 @@ impl RouterState {
 
     fn on_reply(&self, from: NodeId, request: &ShardRequest, reply: Bytes) -> AttemptResult {
         self.suspects.clear(from);
-        match ForwardedReply::decode(reply) {
+        match ForwardedReply::decode(self.received(reply)) {
             Ok(ForwardedReply::Outcomes { by, outcomes }) => {
                 AttemptResult::Answered { by, answer: ShardResponse::Outcomes(outcomes) }
             }

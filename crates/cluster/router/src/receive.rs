@@ -31,6 +31,7 @@ impl Handler for Router {
                 let text = format!("the router does not serve method {}", method.0);
                 return Err(Refusal(text.into()));
             }
+            let body = router.0.received(body);
             let mut request = ForwardedRequest::decode(body.clone())
                 .map_err(|error| Refusal(error.to_string().into()))?;
             if !request.visited.contains(&from.node) {
@@ -43,7 +44,7 @@ impl Handler for Router {
                     router.0.record_if_slow(&body, began, trace);
                 }
             });
-            Ok(reply.encode())
+            Ok(router.0.stamped(reply.encode()))
         }
         .boxed()
     }

@@ -300,6 +300,8 @@ fn may_pass(error: &RequestError) -> bool {
         RequestError::Storage { .. } => true,
         // Only a new plan can succeed.
         RequestError::SchemaChanged { .. } => false,
+        // The client has chosen not to wait.
+        RequestError::LockTimeout { .. } => false,
         _ => error.actor() == Actor::Retry,
     }
 }

@@ -12,7 +12,7 @@ use breccia_activity::Activity;
 use breccia_ring::{Placement, ReplicaPlace};
 use breccia_transport::Transport;
 use breccia_types::limits::FORWARD_BYTES_WAITING_MAX;
-use breccia_types::{Command, Epoch, NodeId, Outcome, RequestError, ShardId, Slot};
+use breccia_types::{Command, Epoch, NodeClock, NodeId, Outcome, RequestError, ShardId, Slot};
 use bytes::Bytes;
 use futures::FutureExt;
 use tokio::sync::{Semaphore, watch};
@@ -70,8 +70,21 @@ pub(crate) struct RouterState {
     pub(crate) counters: RouterCounters,
     pub(crate) draws: RandomDraws,
     pub(crate) activity: OnceLock<Arc<Activity>>,
+    clock: OnceLock<Arc<NodeClock>>,
     /// One permit for each byte of the requests that may be waiting for other nodes.
     waiting: Semaphore,
+}
+
+impl RouterState {
+    /// See [`NodeClock::stamp`].
+    pub(crate) fn stamped(&self, message: Bytes) -> Bytes {
+        self.clock.get().into_iter().fold(message, |message, clock| clock.stamp(message))
+    }
+
+    /// See [`NodeClock::receive`].
+    pub(crate) fn received(&self, message: Bytes) -> Bytes {
+        self.clock.get().into_iter().fold(message, |message, clock| clock.receive(message))
+    }
 }
 
 /// A request for one shard.
@@ -122,6 +135,7 @@ impl Router {
             counters: RouterCounters::default(),
             draws: RandomDraws::new(seed),
             activity: OnceLock::new(),
+            clock: OnceLock::new(),
             waiting: Semaphore::new(FORWARD_BYTES_WAITING_MAX),
         }))
     }
@@ -130,6 +144,12 @@ impl Router {
     #[doc(hidden)]
     pub fn record_activity_in(&self, activity: Arc<Activity>) {
         self.0.activity.get_or_init(|| activity);
+    }
+
+    /// Makes requests and replies carry the node's clock. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn share_clock(&self, clock: Arc<NodeClock>) {
+        self.0.clock.get_or_init(|| clock);
     }
 
     /// Appends commands to a shard's log, consecutively and in this order, on whichever node leads

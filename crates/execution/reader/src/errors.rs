@@ -1,5 +1,6 @@
 //! Gives the errors of requests their SQLSTATEs.
 
+use breccia_node::RequestContext;
 use breccia_postgres_values::{Error, SqlState};
 use breccia_types::{Actor, RequestError};
 
@@ -19,6 +20,9 @@ pub fn error_of(error: &RequestError) -> Error {
             let message = "a table was dropped, truncated or replaced during the transaction";
             Error::new(state_of(error), message).with_hint("Run the transaction again.")
         }
+        RequestError::LockTimeout { .. } if RequestContext::current().lock_timeout().is_some() => {
+            lock_timeout()
+        }
         // The usual text speaks of writes.
         RequestError::DeadlineExceeded => {
             Error::new(state_of(error), "a shard did not respond in time")
@@ -26,6 +30,12 @@ pub fn error_of(error: &RequestError) -> Error {
         _ => Error::new(state_of(error), error.to_string()),
     };
     converted.with_cause(error.clone())
+}
+
+/// The error of a statement that has waited for longer than its `lock_timeout`.
+#[must_use]
+pub fn lock_timeout() -> Error {
+    Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
 }
 
 fn state_of(error: &RequestError) -> SqlState {

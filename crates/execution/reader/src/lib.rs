@@ -18,5 +18,5 @@ mod route;
 mod errors;
 pub mod overlay;
 
-pub use errors::error_of;
+pub use errors::{error_of, lock_timeout};
 pub use reader::{Options, open};

@@ -1,9 +1,10 @@
 //! Answers the reads of one execution of a statement, in rounds.
 //!
-//! Each round takes new snapshots. If a shard has changed since an earlier round, all reads are
-//! repeated in one round, so that the statement sees each shard at one instant.
+//! Each round reads the present states of its shards. If these do not form one snapshot with those
+//! of earlier rounds, all reads are repeated in one round, and then over pinned states.
 
 mod repeatable;
+mod snapshot;
 mod unique;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use breccia_resources::memory::try_charge_read;
 use breccia_types::access::Keys;
 use breccia_types::{Partition, RequestError, Right, ShardId, Table, TableId};
 
+use self::snapshot::Consistent;
 use self::unique::Entries;
 use crate::error_of;
 use crate::overlay::Overlay;
@@ -58,6 +60,7 @@ struct NodeReader {
     unavailable: Vec<(ShardId, RequestError)>,
     /// The entries of the unique values for which the present answers have no row.
     absences: Vec<Entries>,
+    consistent: Consistent,
     /// Whether a shard has changed between rounds, which is then likely to recur.
     is_contended: bool,
     uses_entries: bool,
@@ -75,6 +78,7 @@ pub fn open(node: Node, tables: &[Arc<UserTable>], options: Options) -> Option<B
         stamps: Vec::new(),
         unavailable: Vec::new(),
         absences: Vec::new(),
+        consistent: Consistent::default(),
         is_contended: false,
         uses_entries: !options.has_own_tables,
         charged_bytes: 0,
@@ -112,10 +116,12 @@ impl Reader for NodeReader {
                 if starts_over {
                     self.forget(reads);
                 }
-                if self.round(reads).await? {
-                    return self.charge(reads);
+                match self.round(reads).await {
+                    Ok(true) => return self.charge(reads),
+                    Err(retreat) if !self.consistent.is_outgrown() => return Err(retreat),
+                    _ => {}
                 }
-                self.is_contended = true;
+                self.is_contended = !self.consistent.is_pinning();
                 starts_over = true;
             }
         })
@@ -148,13 +154,14 @@ impl Reader for NodeReader {
 impl NodeReader {
     fn forget(&mut self, reads: &mut [Read]) {
         self.stamps.clear();
+        self.consistent.start_over();
         self.absences.clear();
         for read in reads {
             read.found.take_if(|found| found.is_ok());
         }
     }
 
-    /// Answers the open reads. Returns `false` if the answers are not of one instant in each shard.
+    /// Answers the open reads. Returns `false` if the answers are not of one snapshot.
     async fn round(&mut self, reads: &mut [Read]) -> Result<bool, Retreat> {
         let mut plans = self.plan(reads)?;
         // The rarer cases are boxed, so that the future of every read does not grow.
@@ -168,9 +175,10 @@ impl NodeReader {
             // A row must not be older than the entry that names it.
             let has_entries = !(entries.is_empty() && self.absences.is_empty());
             let moment = if has_entries { Moment::Present } else { Moment::Stamped };
-            let Selected { stamps, answers } = self.select(selections(&mut plans), moment).await?;
+            let Selected { stamps, answers, .. } =
+                self.select(selections(&mut plans), moment).await?;
             let has_read_rows = !stamps.is_empty();
-            if !self.observe(stamps)? {
+            if !self.observe(stamps)? || !self.consistent.check(&self.node) {
                 return Ok(false);
             }
             for answer in answers {
@@ -226,7 +234,15 @@ impl NodeReader {
         let shards = Vec::from_iter(shards.into_iter().map(|shard| (shard, self.stamp_of(shard))));
         let request = Request { shards, selections: selections.into() };
         let within = self.options.allows_partial.then_some(PARTIAL_WITHIN);
-        match self.node.scans().select(request, moment, within, &mut self.unavailable).await {
+        let reply = if self.consistent.is_pinning() {
+            Box::pin(self.select_pinned(&request, within)).await
+        } else {
+            self.consistent.begin();
+            let reply =
+                self.node.scans().select(request, moment, within, &mut self.unavailable).await;
+            reply.inspect(|selected| self.consistent.add(selected))
+        };
+        match reply {
             Ok(_) if within.is_some() && !self.unavailable.is_empty() => Err(Retreat::Unsupported),
             Ok(selected) => Ok(selected),
             Err(Refusal::TooLarge | Refusal::NotSmall(_)) => Err(Retreat::TooLarge),

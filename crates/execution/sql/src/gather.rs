@@ -9,9 +9,9 @@ mod substitutes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use breccia_node::{Node, Snapshots};
+use breccia_node::{Node, RequestContext, Snapshots};
 use breccia_shard::reduce::Pause;
 use breccia_types::reduce::{Coverage, KeyRange, Meter, Scope};
 use breccia_types::{RequestError, ShardId};
@@ -56,9 +56,7 @@ pub(crate) struct Gatherer {
     /// The options for reading tables. Each stage supplies its own keys.
     pub(crate) scope: Scope,
     pub(crate) meter: Arc<Meter>,
-    /// Whether the query must see every transaction completely or not at all.
-    pub(crate) is_consistent: bool,
-    /// Empty if the query reads each shard with a single request, and need not be consistent.
+    /// Empty if the query sends a single request, which then has its own snapshot.
     pub(crate) snapshots: OnceLock<Snapshots>,
     pub(crate) reports: Arc<StageReports>,
     /// The estimated sizes of stages, by their number and the number of their sieves.
@@ -70,6 +68,8 @@ pub(crate) struct Gatherer {
     pub(crate) began: Instant,
     /// The node's main runtime. Stages are sent from there, not from the threads that run plans.
     pub(crate) runtime: Handle,
+    /// The limit on waits for locks of the write that runs this query.
+    pub(crate) lock_timeout: Option<Duration>,
 }
 
 /// The result of a stage: over the shards in the first partition, and over its substitutes in the
@@ -320,7 +320,8 @@ impl Gatherer {
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> BoxFuture<'static, Result<T>> {
-        let task = AbortOnDropHandle::new(self.runtime.spawn(work));
+        let context = RequestContext::default().with_lock_timeout(self.lock_timeout);
+        let task = AbortOnDropHandle::new(self.runtime.spawn(context.scope(work)));
         Box::pin(async move { task.await.map_err(external)? })
     }
 
@@ -334,7 +335,10 @@ impl Gatherer {
         while let Some(target) = targets.pop() {
             match self.reduce(stage, &target).await {
                 Ok(part) => parts.push(part),
-                Err(error) => targets.extend(self.successors(&target).ok_or(error)?),
+                Err(error) => {
+                    targets.extend(self.successors(&target).ok_or(error)?);
+                    self.take_snapshots(std::slice::from_ref(stage)).await?;
+                }
             }
         }
         Ok(parts)

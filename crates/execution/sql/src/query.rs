@@ -68,7 +68,6 @@ pub struct Sql {
     disk: Option<Arc<Disk>>,
     /// Whether [`Asked::within`] limits the reading of a whole table, rather than each step of it.
     has_deadline: bool,
-    is_consistent: bool,
     overlay: Option<Overlay>,
 }
 
@@ -124,6 +123,7 @@ struct Request {
     schemas: Schemas,
     /// When the present attempt times out, once it has begun and if the client has a deadline.
     deadline: Option<tokio::time::Instant>,
+    lock_timeout: Option<Duration>,
 }
 
 impl Sql {
@@ -135,7 +135,6 @@ impl Sql {
         Self {
             disk: node.reductions().scratch().map(|scratch| Arc::new(Disk(Arc::clone(scratch)))),
             has_deadline: true,
-            is_consistent: false,
             overlay: None,
             node,
             functions,
@@ -170,13 +169,6 @@ impl Sql {
         Self { has_deadline: false, ..self }
     }
 
-    /// Returns a copy whose queries see every transaction completely or not at all. They fail if
-    /// they also allow stale reads or partial results.
-    #[must_use]
-    pub fn consistent(self) -> Self {
-        Self { is_consistent: true, ..self }
-    }
-
     /// Returns a copy whose queries run inside a transaction: they see its rows, and record the
     /// reads that its commit must guard.
     #[must_use]
@@ -203,6 +195,7 @@ impl Sql {
             report,
             schemas: Schemas::new(),
             deadline: None,
+            lock_timeout: breccia_node::RequestContext::current().lock_timeout(),
         };
         let started = stream::once(self.clone().results(request));
         let events = started.map_ok(|results| stream::try_unfold(results, step)).try_flatten();
@@ -335,13 +328,13 @@ impl Sql {
         (plan, state): (&Arc<dyn ExecutionPlan>, &SessionState),
         turn: Turn,
     ) -> Result<Planned, DataFusionError> {
-        let Request { translation, asked, report, account, .. } = request;
+        let Request { translation, asked, account, .. } = request;
         let weight = translation.plan.weight();
         let plan_memory = sizes::charge_plan(weight, &translation.programs, plan, account)?;
         // Samples may have waited for a shard.
         let left = request.deadline.map(|at| at.duration_since(tokio::time::Instant::now()));
         let within = left.unwrap_or(asked.within);
-        let gatherer = self.gatherer(&Asked { within, ..asked.clone() }, &report.meter);
+        let gatherer = self.gatherer(request, within);
         let mut stages = Vec::new();
         let modules = self.functions.modules();
         let rest = Stage::cut(account, plan, (state, modules), &mut |stage, plan| {

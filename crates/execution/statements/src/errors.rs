@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 
-use breccia_node::RequestContext;
 use breccia_postgres_values::{Error, SqlState};
 use breccia_types::RequestError;
 
@@ -27,9 +26,6 @@ pub(crate) fn definite(error: RequestError) -> Error {
         | RequestError::BatchTooLarge { .. }
         | RequestError::ValueTooLong { .. }
         | RequestError::TooManyTables { .. } => SqlState::PROGRAM_LIMIT_EXCEEDED,
-        RequestError::LockTimeout { .. } if RequestContext::current().lock_timeout().is_some() => {
-            return lock_timeout();
-        }
         RequestError::TableExists { .. } => SqlState::DUPLICATE_TABLE,
         RequestError::TableProtected { .. } => SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
         RequestError::WrongKind { .. } => SqlState::WRONG_OBJECT_TYPE,
@@ -48,10 +44,6 @@ const fn leaves_doubt(error: &RequestError) -> bool {
             | RequestError::Storage { .. }
             | RequestError::Internal { .. }
     )
-}
-
-pub(crate) fn lock_timeout() -> Error {
-    Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
 }
 
 pub(crate) fn unknown_outcome(cause: impl Display) -> Error {

@@ -1,13 +1,12 @@
-//! The gate, which gives a query or a backup a period in which no transaction is half applied.
+//! The gate, which gives a backup a period in which no transaction is half applied.
 //!
 //! Each round is a reduction, so it takes one request per node, and follows leaders and splits:
 //!
 //! 1. *Probe.* All leaders respond. An unavailable shard thus holds back no transaction.
-//! 2. *Close.* Each leader holds back decisions across shards, has its open ones finished, and
-//!    reports its decision mark.
-//! 3. *Confirm.* Each leader reports its mark again, and opens its gate.
+//! 2. *Close.* Each leader holds back decisions across shards, and has its open ones finished.
+//! 3. *Open.* Each leader opens its gate.
 //!
-//! A gate is lost with its lease or its leader, so only equal marks prove that the period was quiet.
+//! A gate is lost with its lease or its leader, so the cut checks that no decision is open.
 
 pub(crate) mod wire;
 
@@ -18,7 +17,7 @@ use std::time::Duration;
 use breccia_router::{Consistency, Reducer, Work};
 use breccia_types::redis::Database;
 use breccia_types::reduce::{Gaps, KeyRange, Misfits, Order};
-use breccia_types::{NodeClock, RequestError, ShardId, Timestamp};
+use breccia_types::{RequestError, ShardId};
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
@@ -44,7 +43,6 @@ type Marks = BTreeMap<ShardId, Option<u64>>;
 #[derive(Clone)]
 pub(crate) struct Gate {
     pub(crate) view: Arc<ClusterView>,
-    pub(crate) clock: Arc<NodeClock>,
     pub(crate) reducer: Reducer,
 }
 
@@ -52,8 +50,6 @@ pub(crate) struct Gate {
 pub(crate) struct ClosedGate {
     gate: Gate,
     token: u64,
-    marks: Marks,
-    is_reopened: bool,
 }
 
 /// The time limits of one attempt to close the gates.
@@ -79,7 +75,7 @@ impl Gate {
             };
             slowest = slowest.max(began.elapsed());
             // Transactions get at least as much time as the failed attempt has taken.
-            let retry_at = Instant::now() + pause(self.clock.now(), began.elapsed(), period);
+            let retry_at = Instant::now() + began.elapsed() + period;
             if retry_at >= deadline {
                 return Err(error);
             }
@@ -94,10 +90,9 @@ impl Gate {
         deadline: Instant,
     ) -> Result<ClosedGate, RequestError> {
         let token = rand::random();
-        let mut closed =
-            ClosedGate { gate: self.clone(), token, marks: Marks::new(), is_reopened: false };
-        closed.marks = self.round(GateRequest::Close { token, lease }, deadline).await?;
-        if let Some((&shard, _)) = closed.marks.iter().find(|(_, mark)| mark.is_none()) {
+        let closed = ClosedGate { gate: self.clone(), token };
+        let marks = self.round(GateRequest::Close { token, lease }, deadline).await?;
+        if let Some((&shard, _)) = marks.iter().find(|(_, mark)| mark.is_none()) {
             let reason = "its transactions could not be paused and finished in time".to_owned();
             return Err(RequestError::ShardUnavailable { shard, reason });
         }
@@ -130,24 +125,9 @@ impl Gate {
     }
 }
 
-impl ClosedGate {
-    /// Opens the gates. Returns a shard that has been split or has committed a transaction across
-    /// shards since they were closed, if there is one.
-    pub(crate) async fn reopen(
-        mut self,
-        deadline: Instant,
-    ) -> Result<Option<ShardId>, RequestError> {
-        let after = self.gate.round(GateRequest::Confirm { token: self.token }, deadline).await?;
-        self.is_reopened = true;
-        Ok(self.marks.keys().copied().find(|shard| after.get(shard) != self.marks.get(shard)))
-    }
-}
-
 impl Drop for ClosedGate {
     fn drop(&mut self) {
-        if !self.is_reopened
-            && let Ok(runtime) = Handle::try_current()
-        {
+        if let Ok(runtime) = Handle::try_current() {
             // If the request is lost, the leases expire.
             let open = GateRequest::Open { token: self.token };
             runtime.spawn(self.gate.round(open, Instant::now() + LEASE_MIN));
@@ -165,45 +145,9 @@ impl Allowance {
     }
 }
 
-/// Returns a pause of at least `least` that ends at a multiple of `period`. Queries that were turned
-/// away then return together and share a gate, instead of turning each other away again.
-fn pause(now: Timestamp, least: Duration, period: Duration) -> Duration {
-    let earliest = u128::from(now.saturating_add(least).as_micros().unsigned_abs());
-    let past = earliest.checked_rem(period.as_micros()).and_then(|past| past.try_into().ok());
-    least + period.saturating_sub(Duration::from_micros(past.unwrap_or(0)))
-}
-
 #[cfg(test)]
 mod tests {
-    use breccia_types::TableOptions;
-    use breccia_types::transaction::Step;
-    use bytes::Bytes;
-
     use super::*;
-    use crate::{Node, NodeConfig, TableStep};
-
-    #[tokio::test]
-    async fn a_commit_that_passes_a_lost_gate_is_detected() {
-        let config = NodeConfig { shards: Some(40), ..NodeConfig::in_memory() };
-        let node = Node::open(config).await.expect("opens");
-        let table = node.create_table("t", TableOptions::default()).await.expect("creates");
-        let steps = ["a", "b", "c"].map(|key| TableStep {
-            table: Arc::clone(&table),
-            step: Step::Write(table.put(key.into(), Bytes::new())),
-        });
-        let gate = &node.inner.requests.gate;
-        let deadline = Instant::now() + Duration::from_secs(60);
-
-        let closed = gate.close(deadline).await.expect("closes");
-        node.transactions().commit(steps[..1].to_vec(), None).await.expect("needs no gate");
-        assert_eq!(closed.reopen(deadline).await, Ok(None));
-
-        let closed = gate.close(deadline).await.expect("closes");
-        gate.round(GateRequest::Open { token: closed.token }, deadline).await.expect("opens");
-        node.transactions().commit(steps.to_vec(), None).await.expect("commits");
-        assert!(closed.reopen(deadline).await.expect("confirms").is_some());
-        node.shutdown().await;
-    }
 
     #[test]
     fn an_attempt_that_runs_out_of_time_gives_the_next_one_longer_to_finish_transactions() {
@@ -217,15 +161,6 @@ mod tests {
         ] {
             let allowance = Allowance::new(millis(probe), millis(slowest));
             assert_eq!([allowance.lease, allowance.closing], [lease, closing].map(millis));
-        }
-    }
-
-    #[test]
-    fn attempts_that_fail_at_different_times_are_repeated_together() {
-        let millis = Duration::from_millis;
-        for (now, least, expected) in [(17, 1, 15), (25, 6, 7), (25, 8, 23)] {
-            let now = Timestamp::from_micros(now * 1_000);
-            assert_eq!(pause(now, millis(least), millis(16)), millis(expected));
         }
     }
 }

@@ -57,7 +57,7 @@ fn finding(overview: &ClusterOverview, overdue: Overdue) -> Finding {
                 "committed transaction {attempt}{others} at least {seconds} s ago, but another \
                  shard has not confirmed its part"
             ),
-            "make sure that every shard has a leader and accepts writes; consistent queries and \
+            "make sure that every shard has a leader and accepts writes; queries and \
              backups fail until then"
                 .to_owned(),
         ),

@@ -49,7 +49,7 @@ impl LocalExecutor {
         found: &LocalShard,
         request: &PageRequest,
     ) -> Result<ShardPage, LocalError> {
-        let permit = self.read_limits.enter_feed().await;
+        let permit = self.read_limits.enter_log().await;
         let (shard, owned, clock) = (found.clone(), request.clone(), Arc::clone(&self.clock));
         let reading = tokio::task::spawn_blocking(move || {
             let engine = shard.data.engine();

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use crate::requests::memory::{ReadLimits, reply_bytes};
 use crate::requests::route::LocalRoutes;
+use crate::requests::snapshots::rows;
 use crate::requests::workers::WorkerPool;
 use crate::storage::health::NodeHealth;
 use crate::storage::local::LocalShard;
@@ -108,6 +109,7 @@ impl LocalShards for LocalExecutor {
                         .await
                 }
                 breccia_lookup::SERVICE_ID => local.serve_selections(shard, read).await,
+                rows::SERVICE_ID => local.serve_observed(shard, read).await,
                 rules::SERVICE_ID => local.read_feed(shard, read.request).await,
                 _ => local.read_encoded(shard, read).await,
             }

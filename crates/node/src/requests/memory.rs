@@ -57,8 +57,8 @@ impl ReadLimits {
         self.by_key.enter().await
     }
 
-    /// Waits until a page of a change feed may be read.
-    pub(crate) async fn enter_feed(&self) -> ReadPermit {
+    /// Waits until a page of a change feed may be read, or some entries replayed.
+    pub(crate) async fn enter_log(&self) -> ReadPermit {
         self.scans.enter().await
     }
 

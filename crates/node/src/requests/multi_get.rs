@@ -8,11 +8,13 @@ use breccia_types::access::Keys;
 use breccia_types::kv::{Row, Scanned};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
+use breccia_types::reduce::KeyRange;
 use breccia_types::{RequestError, Right, ShardId, Table};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, TryStreamExt};
 
+use crate::handles::ScansHandle;
 use crate::node::Node;
 use crate::requests::check::check_key;
 use crate::requests::read::{stored_key, unexpected};
@@ -28,12 +30,41 @@ struct ShardKeys {
     positions: Vec<usize>,
 }
 
+impl ScansHandle {
+    /// Returns the range of each key, and the shards that have the keys.
+    pub(super) fn locate(
+        &self,
+        table: &Table,
+        keys: &[Bytes],
+    ) -> Result<(Vec<KeyRange>, Vec<ShardId>), RequestError> {
+        let (stored, parts) = self.node.split_by_shard(table, keys)?;
+        let shards = parts.iter().map(|part| part.shard).collect();
+        Ok((stored.into_iter().map(KeyRange::only).collect(), shards))
+    }
+
+    /// Like [`Node::multi_get_all`], but reads each shard at its own moment. That suffices for a
+    /// writer whose commit verifies the rows.
+    ///
+    /// # Errors
+    /// As [`Node::multi_get_all`].
+    pub fn get_latest<'a>(
+        &'a self,
+        table: &'a Table,
+        keys: &'a [Bytes],
+        bytes_max: usize,
+    ) -> BoxFuture<'a, Result<Vec<Option<Row>>, RequestError>> {
+        trace::name(&table.name, None, false);
+        let get = move || self.node.collect_rows(table, keys, bytes_max);
+        Box::pin(self.node.splits().across_splits(get))
+    }
+}
+
 impl Node {
     /// Returns the rows for a prefix of `keys`, in order, with `None` for a key that has no row.
     ///
     /// The result ends early once the rows of one shard exceed 4 MiB, or all rows exceed 64 MiB. It
-    /// then has at least one row, and the caller can request the rest. The rows of one shard are
-    /// read from one snapshot, so a result never shows half of an atomic batch.
+    /// then has at least one row, and the caller can request the rest. The rows are read from one
+    /// snapshot, so a result never shows half of a batch or of a transaction.
     ///
     /// # Errors
     /// [`RequestError::TooManyKeys`], or as [`Node::get`].
@@ -43,7 +74,9 @@ impl Node {
         keys: &[Bytes],
     ) -> Result<Vec<Option<Row>>, RequestError> {
         trace::name(&table.name, None, false);
-        self.splits().across_splits(|| self.multi_get_prefix(table, keys, RESULT_BYTES_MAX)).await
+        let get =
+            |node: Self| async move { node.multi_get_prefix(table, keys, RESULT_BYTES_MAX).await };
+        self.scans().get_at_one_instant((table, keys), get).await
     }
 
     async fn multi_get_prefix(
@@ -73,7 +106,7 @@ impl Node {
     }
 
     /// Returns the rows for all `keys`, in order, with `None` for a key that has no row. The rows
-    /// of one shard are read from one snapshot, unless they exceed 4 MiB.
+    /// are read from one snapshot.
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] as soon as the rows that were read exceed `bytes_max`
@@ -85,30 +118,38 @@ impl Node {
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<Vec<Option<Row>>, RequestError>> {
         trace::name(&table.name, None, false);
-        Box::pin(self.splits().across_splits(move || async move {
-            let (keys, mut waiting) = self.split_by_shard(table, keys)?;
-            let mut found = CollectedRows { rows: vec![None; keys.len()], bytes: 0 };
-            let mut reading = FuturesUnordered::new();
-            loop {
-                while reading.len() < SHARDS_AT_ONCE
-                    && let Some(part) = waiting.pop()
-                {
-                    reading.push(self.read_part(table, &keys, part));
-                }
-                let Some((part, rows)) = reading.try_next().await? else { return Ok(found.rows) };
-                let unread = found.insert(part, rows);
-                if found.bytes > bytes_max {
-                    let reason = format!(
-                        "the rows total more than {bytes_max} bytes, which is the limit for one \
-                         response; request fewer keys at once"
-                    );
-                    return Err(RequestError::InvalidArgument { argument: "keys", reason });
-                }
-                if !unread.positions.is_empty() {
-                    waiting.push(unread);
-                }
+        let get = move |node: Self| async move { node.collect_rows(table, keys, bytes_max).await };
+        Box::pin(self.scans().get_at_one_instant((table, keys), get))
+    }
+
+    async fn collect_rows(
+        &self,
+        table: &Table,
+        keys: &[Bytes],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<Row>>, RequestError> {
+        let (keys, mut waiting) = self.split_by_shard(table, keys)?;
+        let mut found = CollectedRows { rows: vec![None; keys.len()], bytes: 0 };
+        let mut reading = FuturesUnordered::new();
+        loop {
+            while reading.len() < SHARDS_AT_ONCE
+                && let Some(part) = waiting.pop()
+            {
+                reading.push(self.read_part(table, &keys, part));
             }
-        }))
+            let Some((part, rows)) = reading.try_next().await? else { return Ok(found.rows) };
+            let unread = found.insert(part, rows);
+            if found.bytes > bytes_max {
+                let reason = format!(
+                    "the rows total more than {bytes_max} bytes, which is the limit for one \
+                         response; request fewer keys at once"
+                );
+                return Err(RequestError::InvalidArgument { argument: "keys", reason });
+            }
+            if !unread.positions.is_empty() {
+                waiting.push(unread);
+            }
+        }
     }
 
     /// Checks the keys of a request. Returns them in their stored form, and grouped by shard.

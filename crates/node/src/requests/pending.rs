@@ -1,10 +1,14 @@
 //! Selects the reads that must wait for the pending writes of transactions: linearizable reads by
 //! key. Scans and stale reads ignore locks.
 
+use std::time::Duration;
+
 use breccia_router::{Consistency, LocalError, ShardRead, Work};
-use breccia_types::TableView;
+use breccia_shard::transactions::LockTable;
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::table::RowKind;
+use breccia_types::validity::Validity;
+use breccia_types::{TableView, Timestamp};
 use bytes::Bytes;
 
 use super::local::{LocalExecutor, not_run};
@@ -12,6 +16,19 @@ use crate::storage::local::LocalShard;
 use crate::storage::waits::read_claim;
 
 impl LocalExecutor {
+    /// Describes the state that a leader is **about to** read, except for what it has applied.
+    pub(super) fn validity_of(
+        &self,
+        found: &LocalShard,
+        has_pending: impl FnOnce(&LockTable) -> bool,
+    ) -> Validity {
+        // In this order, a prepare or a transfer that is missed has a message with the horizon.
+        let horizon = if found.is_led_here() { self.clock.horizon() } else { Timestamp::MIN };
+        let lease = if found.data.is_sealed() { Duration::ZERO } else { found.group.lease_left() };
+        let has_pending = !found.data.locks().is_empty() && has_pending(&found.data.locks().read());
+        Validity { horizon, lease, has_pending, ..Validity::default() }
+    }
+
     /// Reads rows of a replica that has passed its barrier.
     pub(super) async fn read_unlocked(
         &self,
@@ -95,7 +112,7 @@ impl LocalShard {
     }
 }
 
-const fn is_stale(wanted: Consistency) -> bool {
+pub(super) const fn is_stale(wanted: Consistency) -> bool {
     matches!(wanted, Consistency::Stale { .. })
 }
 
@@ -103,7 +120,6 @@ const fn is_stale(wanted: Consistency) -> bool {
 mod tests {
     use std::pin::pin;
     use std::sync::Arc;
-    use std::time::Duration;
 
     use breccia_types::table::Partition;
     use breccia_types::transaction::Step;

@@ -160,6 +160,10 @@ impl Node {
         shard: ShardId,
         read: &KvRead,
     ) -> Result<KvReadReply, RequestError> {
+        if let Some(view) = &self.view {
+            // Boxed, so that the future of every read does not grow.
+            return Box::pin(view.read(self, shard, read)).await;
+        }
         let deadline = context::deadline();
         if self.inner.requests.router.serves(shard, self.consistency) {
             let here = self.inner.requests.local.read_rows(shard, read, self.consistency);

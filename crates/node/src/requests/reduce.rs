@@ -3,7 +3,9 @@
 mod brief;
 mod counters;
 mod gate;
+mod pinned;
 mod reader;
+mod start;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -82,7 +84,7 @@ pub(crate) struct LocalReducer {
 }
 
 impl Node {
-    /// Reduces the rows of a table on the nodes that hold them. `meter` reports the progress.
+    /// Reduces one snapshot of a table on the nodes that hold it. `meter` reports the progress.
     /// Cancel-safe: dropping the future stops the reads on all nodes.
     ///
     /// # Errors
@@ -128,24 +130,15 @@ impl Node {
         scope: &Scope,
         meter: &Arc<Meter>,
     ) -> Result<Reduced, RequestError> {
-        self.reductions().check_scope(table, scope)?;
-        let mut shards = match scope.shard {
-            Some(shard) => vec![shard],
-            None => self.reductions().shards_of(table, &scope.keys),
-        };
-        let broken = self.reductions().take_broken(&mut shards, scope.gaps)?;
-        let work = self.reductions().work(table, asked, scope, meter);
-        let reducer = &self.inner.requests.reducer;
-        // The caller who names a shard may be reading it in pages, which cannot be combined.
-        let reduced = match scope.shard {
-            Some(_) => reducer.reduce(&shards, &work, scope.gaps).await,
-            None => reducer.reduce_across_splits(&shards, &work, scope.gaps).await,
+        let reductions = self.reductions();
+        reductions.check_scope(table, scope)?;
+        let reduced = match reductions.needs_snapshot(table) {
+            true => Box::pin(reductions.reduce_snapshot(table, asked, scope, meter)).await,
+            false => reductions.reduce_shards(table, asked, scope, meter).await,
         };
         let reasons = self.access().reasons();
         let mut reduced = reduced.map_err(|error| reasons.of(error))?;
         reduced.coverage.missing.iter_mut().for_each(|it| reasons.filter(&mut it.reason));
-        reduced.coverage.shards_asked += broken.len();
-        reduced.coverage.missing.extend(broken);
         reduced.coverage.missing.sort_unstable_by_key(|missing| missing.shard);
         Ok(reduced)
     }
@@ -352,30 +345,13 @@ impl LocalReducer {
     }
 
     async fn reduce_shard(self, shard: ShardId, work: Work) -> Result<Part, LocalError> {
-        let mut partial = Bytes::new();
-        match SnapshotRequest::of(&work.order)? {
-            None => {
-                let reduction = self.decode(work.order.reduction, work.order.request.clone())?;
-                let found = self.local.readable(shard, work.consistency).await?;
-                self.local.await_reduced_row(&found, &work).await?;
-                return self.read(reduction, found, None, work).await;
-            }
-            Some(SnapshotRequest::Read { leases, reduction, request }) => {
-                let reduction = self.decode(reduction, request)?;
-                let (found, held) = self.leases.get(shard, &leases)?;
-                return self.read(reduction, found, Some(held), work).await;
-            }
-            Some(SnapshotRequest::Take(tables)) => {
-                let found = self.local.readable(shard, work.consistency).await?;
-                tables.iter().try_for_each(|table| self.form(*table).map(drop))?;
-                let held = found.data.engine().held_snapshot(self.local.clock.now(), &tables);
-                let held = held.ok_or_else(|| internal("the engine cannot hold snapshots"))?;
-                partial = self.leases.grant(shard, (found, held))?.encode();
-            }
-            Some(SnapshotRequest::Renew(leases)) => self.leases.renew(&leases),
-            Some(SnapshotRequest::Release(leases)) => self.leases.release(&leases).await,
+        if let Some(request) = SnapshotRequest::of(&work.order)? {
+            return self.serve_snapshot(shard, request, work).await;
         }
-        Ok(Part { partial: Some(partial), ..Part::default() })
+        let reduction = self.decode(work.order.reduction, work.order.request.clone())?;
+        let found = self.local.readable(shard, work.consistency).await?;
+        self.local.await_reduced_row(&found, &work).await?;
+        self.read(reduction, found, None, work).await
     }
 
     fn form(&self, table: TableId) -> Result<Option<Arc<dyn RowFormat>>, LocalError> {
@@ -458,9 +434,10 @@ impl LocalReduce for LocalReducer {
             Ok(None) if order.reduction != GATE => {
                 self.decode(order.reduction, order.request.clone())
             }
-            Ok(Some(SnapshotRequest::Read { reduction, request, .. })) => {
-                self.decode(reduction, request)
-            }
+            Ok(Some(
+                SnapshotRequest::Read { reduction, request, .. }
+                | SnapshotRequest::Once { reduction, request, .. },
+            )) => self.decode(reduction, request),
             Ok(_) => return ready(Ok([left, right].concat().into())).boxed(),
             Err(error) => Err(error),
         };

@@ -24,6 +24,7 @@ use crate::handles::ScansHandle;
 use crate::node::Node;
 use crate::requests::check::{check_key, needs};
 use crate::requests::read::unexpected;
+use crate::requests::snapshots::rows::RowView;
 
 /// The maximum number of shards that one request reads concurrently.
 pub(super) const SHARDS_AT_ONCE: usize = 16;
@@ -238,7 +239,10 @@ impl ScansHandle {
         }
         let keys =
             KeyRange { prefix: scan.prefix.clone(), from: scan.from.clone(), to: scan.to.clone() };
-        self.node.reductions().shards_of(table, &keys)
+        match self.node.view.as_deref() {
+            Some(RowView::Pinned { snapshots, .. }) => snapshots.shards_of(table, &keys),
+            _ => self.node.reductions().shards_of(table, &keys),
+        }
     }
 
     /// The shards that now have the slots of these.

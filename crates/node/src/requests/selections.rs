@@ -82,7 +82,7 @@ impl ScansHandle {
             for ((destination, request), reply) in
                 std::mem::take(&mut messages).into_iter().zip(replies)
             {
-                let mut selected = match reply {
+                let selected = match reply {
                     Ok(reply) => reply.inspect_err(|refusal| self.remember(*refusal))?,
                     Err(error) => {
                         let error = self.unavailability(&request, error)?;
@@ -101,12 +101,7 @@ impl ScansHandle {
                     let alone = Request { shards: vec![(shard, stamp)], selections };
                     messages.push((Destination::LeaderOf(shard), alone));
                 }
-                if all.stamps.is_empty() {
-                    all = selected;
-                } else {
-                    all.stamps.append(&mut selected.stamps);
-                    all.answers.append(&mut selected.answers);
-                }
+                all.append(selected);
             }
         }
         Ok(all)

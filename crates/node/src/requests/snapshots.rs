@@ -1,29 +1,36 @@
-//! Snapshots that let a query read the same state of a shard with any number of reductions.
+//! Snapshots that let any number of requests read several shards at one instant.
 //!
-//! The node that would serve a read of the shard takes the snapshot and grants a lease on it. Later
-//! reads go to that node and name the lease, even if the shard has a new leader, has moved or has
-//! been split. Such a read never takes a snapshot, so it sees the same state or fails.
+//! The leader of each shard pins its state and grants a lease on it. If those states do not form a
+//! snapshot, the leaders advance them to the latest timestamp among them. Later reads go to the same
+//! nodes and name the leases, even if a shard has a new leader, has moved or has been split. They
+//! see the same state or fail.
 
-mod consistent;
 pub(super) mod leases;
+pub(super) mod pin;
+pub(crate) mod rows;
 pub(super) mod wire;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_lookup::{Refusal, Reply, Request, Selected, decode_reply};
 use breccia_ring::slots_of_range;
 use breccia_router::reduce::SNAPSHOT_LOST;
-use breccia_router::{Reduced, Reducer, Work};
+use breccia_router::{Consistency, Reduced, Reducer, Work};
 use breccia_shard::reduce::{Reduce, decode_partial, encode_request};
 use breccia_types::reduce::{Coverage, Gaps, KeyRange, Meter, MissingShard, Order, Scope};
-use breccia_types::{NodeId, RequestError, ShardId, Table};
+use breccia_types::validity::Validity;
+use breccia_types::{NodeId, ReductionId, RequestError, ShardId, Table, TableId, Timestamp};
+use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::base::context;
 use crate::node::Node;
-use wire::{Lease, REDUCTION, SnapshotRequest};
+use pin::IN_DOUBT;
+use wire::{Grant, Lease, REDUCTION, SnapshotRequest, take_all};
 
 /// How long a node holds a snapshot after it last heard from the node that runs the query.
 const LEASE_DURATION: Duration = Duration::from_secs(30);
@@ -38,8 +45,12 @@ const ATTEMPT_DURATION_MAX: Duration = Duration::from_secs(15);
 const IDLE_MAX: Duration = Duration::from_secs(3_600);
 /// The number of snapshots that a node holds for all queries.
 const SNAPSHOTS_MAX: usize = 65_536;
+/// The ranges that each shard is told about. A reader of more waits for all writes to its tables.
+const RANGES_MAX: usize = 256;
+/// The pause before pins are taken again, because some could not be advanced.
+const RETAKE_PAUSE: Duration = Duration::from_millis(5);
 
-/// One snapshot of each of some shards. Dropping this value releases them.
+/// The states of some shards at one instant. Dropping this value releases them.
 #[doc(hidden)]
 pub struct Snapshots {
     node: Node,
@@ -54,8 +65,9 @@ impl Snapshots {
     /// How long [`Snapshots::drain`] waits. The stop timeouts in `packaging/` allow for it.
     pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// Takes snapshots of shards, or of their successors, for reading these tables. Only the time
-    /// limit and the policy for gaps of `scope` apply.
+    /// Takes a snapshot of shards, or of their successors, for reading these tables. Unless the
+    /// node's handle allows stale reads, it has every commit that was acknowledged before, and all
+    /// or nothing of each transaction. Only the keys of `scope` may be read from it.
     ///
     /// # Errors
     /// [`RequestError::ShardUnavailable`], unless the scope allows gaps.
@@ -65,43 +77,79 @@ impl Snapshots {
         shards: &'a [ShardId],
         scope: &'a Scope,
     ) -> BoxFuture<'a, Result<Self, RequestError>> {
+        let ranges = tables.iter().map(|table| (table.id, scope.keys.clone())).collect();
+        Self::take_ranges(node, (tables, ranges), shards, scope)
+    }
+
+    /// Like [`Snapshots::take`], for reading only these ranges, which may be of system tables.
+    ///
+    /// # Errors
+    /// As [`Snapshots::take`].
+    pub fn take_ranges<'a>(
+        node: &'a Node,
+        (tables, mut ranges): (&'a [Arc<Table>], Vec<(TableId, KeyRange)>),
+        shards: &'a [ShardId],
+        scope: &'a Scope,
+    ) -> BoxFuture<'a, Result<Self, RequestError>> {
+        if ranges.len() > RANGES_MAX {
+            let ids = BTreeSet::from_iter(ranges.iter().map(|(table, _)| *table));
+            ranges = ids.into_iter().map(|table| (table, KeyRange::default())).collect();
+        }
+        let request = SnapshotRequest::Take(ranges, context::lock_timeout());
         Box::pin(async move {
             let allows_gaps = scope.gaps == Gaps::Allow;
             // Waiting for a missing shard must leave time to read the others.
-            let mut left = if allows_gaps { scope.within / 2 } else { scope.within };
+            let deadline =
+                Instant::now() + if allows_gaps { scope.within / 2 } else { scope.within };
             loop {
-                let within = left.min(ATTEMPT_DURATION_MAX);
-                let attempt = Scope { within, ..scope.clone() };
-                let taken = Self::attempt(node, tables, shards.to_vec(), &attempt).await?;
+                let (mut taken, validity, took) =
+                    Self::pin(node, (tables, &request), shards.to_vec(), scope, deadline).await?;
                 let missing = taken.missing.first().filter(|_| !allows_gaps).cloned();
-                let Some(MissingShard { shard, reason }) = missing else { return Ok(taken) };
-                left -= within;
-                if left.is_zero() {
-                    return Err(RequestError::ShardUnavailable { shard, reason });
+                let is_done = matches!(node.consistency, Consistency::Stale { .. })
+                    || validity.is_snapshot(taken.leases.len(), took);
+                let error = match (missing, tables.first().filter(|_| !is_done)) {
+                    (Some(MissingShard { shard, reason }), _) => {
+                        RequestError::ShardUnavailable { shard, reason }
+                    }
+                    (None, None) => return Ok(taken),
+                    (None, Some(table)) => {
+                        match taken.advance(table, validity.applied, scope, deadline).await {
+                            Ok(()) => return Ok(taken),
+                            Err(error) if Self::is_lost(&error) => error,
+                            Err(error) => return Err(error),
+                        }
+                    }
+                };
+                drop(taken);
+                if Instant::now() + RETAKE_PAUSE >= deadline {
+                    return Err(error);
                 }
+                sleep(RETAKE_PAUSE).await;
             }
         })
     }
 
-    async fn attempt(
+    /// Has each leader pin its present state. Also returns how long that has taken.
+    async fn pin(
         node: &Node,
-        tables: &[Arc<Table>],
+        (tables, request): (&[Arc<Table>], &SnapshotRequest),
         mut shards: Vec<ShardId>,
         scope: &Scope,
-    ) -> Result<Self, RequestError> {
+        deadline: Instant,
+    ) -> Result<(Self, Validity, Duration), RequestError> {
         let (missing, reads) =
             (node.reductions().take_broken(&mut shards, scope.gaps)?, watch::Sender::new(()));
         let mut taken = Self { node: node.clone(), leases: BTreeMap::new(), missing, reads };
-        let Some(table) = tables.first() else { return Ok(taken) };
-        let request = SnapshotRequest::Take(tables.iter().map(|table| table.id).collect());
-        let work =
-            node.reductions().work(table, (REDUCTION, request.encode()), scope, &Arc::default());
+        let (mut validity, began) = (Validity::default(), Instant::now());
+        let Some(table) = tables.first() else { return Ok((taken, validity, Duration::ZERO)) };
+        let mut work = taken.work(table, request, scope, &Arc::default());
+        work.deadline = deadline.min(began + ATTEMPT_DURATION_MAX);
         let reducer = &node.inner.requests.reducer;
         let reduced = reducer.reduce_across_splits(&shards, &work, Gaps::Allow).await?;
         taken.missing.extend(reduced.coverage.missing);
-        let leases = Lease::decode_all(reduced.partial.unwrap_or_default());
         let mut by_holder: BTreeMap<NodeId, Vec<Lease>> = BTreeMap::new();
-        for lease in leases.map_err(RequestError::internal)? {
+        for Grant { lease, validity: own } in Grant::decode_all(reduced.partial)? {
+            validity = validity.and(own);
             taken.leases.insert(lease.shard, lease);
             by_holder.entry(lease.node).or_default().push(lease);
         }
@@ -109,7 +157,95 @@ impl Snapshots {
             keep_leases(reducer.clone(), work.clone(), leases, taken.reads.subscribe())
         }));
         tokio::spawn(node.inner.shared.tasks.stop.clone().run_until_cancelled_owned(keeping));
-        Ok(taken)
+        Ok((taken, validity, began.elapsed()))
+    }
+
+    /// Gives all pins exactly the commits before `until`.
+    async fn advance(
+        &mut self,
+        table: &Table,
+        until: Timestamp,
+        scope: &Scope,
+        deadline: Instant,
+    ) -> Result<(), RequestError> {
+        // An election during the first round could have produced earlier timestamps elsewhere. If
+        // the leases do not rule that out, a second round does.
+        for _ in 0..2 {
+            let (leases, began) = (Vec::from_iter(self.leases.values().copied()), Instant::now());
+            let request = SnapshotRequest::Advance(leases.clone(), until);
+            let mut work = self.work(table, &request, scope, &Arc::default());
+            if scope.gaps == Gaps::Allow {
+                // The pins may have used up their half of the time.
+                work.deadline = began + scope.within / 8;
+            } else {
+                work.deadline = deadline;
+            }
+            let Reduced { partial, coverage } =
+                self.reduce_pinned(&leases, &work, Gaps::Allow).await?;
+            for MissingShard { shard, .. } in coverage.missing {
+                let reason = format!("it did not respond in time, or {IN_DOUBT}");
+                if scope.gaps == Gaps::Refuse {
+                    return Err(RequestError::ShardUnavailable { shard, reason });
+                }
+                self.leases.remove(&shard);
+                self.missing.push(MissingShard { shard, reason });
+            }
+            let grants = Grant::decode_all(partial)?;
+            let advanced = BTreeSet::from_iter(grants.iter().map(|grant| grant.lease.shard));
+            let is_last_try = scope.gaps == Gaps::Allow && work.deadline >= deadline;
+            for (shard, _) in self.leases.extract_if(.., |shard, _| !advanced.contains(shard)) {
+                let reason =
+                    format!("{SNAPSHOT_LOST} (its leader has changed); run the query again");
+                if !is_last_try {
+                    return Err(RequestError::ShardUnavailable { shard, reason });
+                }
+                self.missing.push(MissingShard { shard, reason });
+            }
+            if grants.iter().all(|grant| began.elapsed() < grant.validity.lease) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn work(
+        &self,
+        table: &Table,
+        request: &SnapshotRequest,
+        scope: &Scope,
+        meter: &Arc<Meter>,
+    ) -> Work {
+        self.reads.send_replace(());
+        self.node.reductions().work(table, (REDUCTION, request.encode()), scope, meter)
+    }
+
+    async fn reduce_pinned(
+        &self,
+        leases: &[Lease],
+        work: &Work,
+        gaps: Gaps,
+    ) -> Result<Reduced, RequestError> {
+        let holders = leases.iter().map(|lease| (lease.shard, lease.node)).collect();
+        self.node.inner.requests.reducer.reduce_pinned(holders, work, gaps).await
+    }
+
+    /// Answers selections, whose tables include `table`. No permission is checked.
+    ///
+    /// # Errors
+    /// [`Refusal::Unsupported`] also stands for any failure, including a shard that is missing.
+    pub async fn select(&self, table: &Table, request: &Request, scope: &Scope) -> Reply {
+        let leases = request.shards.iter().map(|(shard, _)| self.leases.get(shard).copied());
+        let leases: Vec<_> = leases.collect::<Option<_>>().ok_or(Refusal::Unsupported)?;
+        let select = SnapshotRequest::Select(leases.clone(), request.encode());
+        let work = self.work(table, &select, scope, &Arc::default());
+        let reduced = self.reduce_pinned(&leases, &work, Gaps::Refuse).await;
+        let replies =
+            reduced.and_then(|it| take_all(it.partial, |from| decode_reply(from.take_bytes()?)));
+        let mut all = Selected::default();
+        for reply in replies.or(Err(Refusal::Unsupported))? {
+            all.append(reply?);
+        }
+        Ok(all)
     }
 
     /// Like [`ReductionsHandle::shards_of`](crate::handles::ReductionsHandle::shards_of), among the
@@ -140,7 +276,18 @@ impl Snapshots {
         meter: &Arc<Meter>,
     ) -> Result<(Option<R::Partial>, Coverage), RequestError> {
         self.node.reductions().check_scope(table, scope)?;
-        self.reads.send_replace(());
+        let asked = (R::ID, encode_request(reduction));
+        let Reduced { partial, coverage } = self.reduce(table, asked, scope, meter).await?;
+        Ok((partial.map(|bytes| decode_partial(reduction, bytes)).transpose()?, coverage))
+    }
+
+    pub(super) async fn reduce(
+        &self,
+        table: &Table,
+        (reduction, request): (ReductionId, Bytes),
+        scope: &Scope,
+        meter: &Arc<Meter>,
+    ) -> Result<Reduced, RequestError> {
         let shards = scope.shard.map_or_else(|| self.shards_of(table, &scope.keys), |it| vec![it]);
         let leases: Vec<_> = shards.iter().filter_map(|it| self.leases.get(it)).copied().collect();
         let missing = self.missing.iter().filter(|missing| shards.contains(&missing.shard));
@@ -148,15 +295,12 @@ impl Snapshots {
         if leases.len() + missing.len() != shards.len() {
             return Err(RequestError::internal("the query has no snapshot of one of its shards"));
         }
-        let holders = leases.iter().map(|lease| (lease.shard, lease.node)).collect();
-        let read =
-            SnapshotRequest::Read { leases, reduction: R::ID, request: encode_request(reduction) };
-        let work = self.node.reductions().work(table, (REDUCTION, read.encode()), scope, meter);
-        let Reduced { partial, mut coverage } =
-            self.node.inner.requests.reducer.reduce_pinned(holders, &work, scope.gaps).await?;
-        coverage.shards_asked += missing.len();
-        coverage.missing.extend(missing);
-        Ok((partial.map(|bytes| decode_partial(reduction, bytes)).transpose()?, coverage))
+        let read = SnapshotRequest::Read { leases: leases.clone(), reduction, request };
+        let work = self.work(table, &read, scope, meter);
+        let mut reduced = self.reduce_pinned(&leases, &work, scope.gaps).await?;
+        reduced.coverage.shards_asked += missing.len();
+        reduced.coverage.missing.extend(missing);
+        Ok(reduced)
     }
 
     /// Prepares a node for its shutdown. The node takes no more snapshots, and this waits until

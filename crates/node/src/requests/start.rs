@@ -53,17 +53,14 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
         rand::random(),
     );
     router.record_activity_in(Arc::clone(&shared.activity));
+    router.share_clock(Arc::clone(&shared.clock));
     let ReduceConfig { reductions, threads, fan_in } = options.reduce;
     let threads = threads.unwrap_or(options.threads);
     let leases = Arc::new(Leases::new(shared.id, shared.tasks.stop.clone()));
     shared.tasks.spawn("snapshot-leases", Arc::clone(&leases).keep_expiring());
     let local_reducer = LocalReducer::new(local.clone(), reductions, threads, leases);
     let reducer = Reducer::new(router.clone(), Arc::new(local_reducer.clone()), fan_in);
-    let gate = Gate {
-        view: Arc::clone(&shared.view),
-        clock: Arc::clone(&shared.clock),
-        reducer: reducer.clone(),
-    };
+    let gate = Gate { view: Arc::clone(&shared.view), reducer: reducer.clone() };
     Handle {
         router,
         local,

@@ -20,6 +20,7 @@ pub(crate) mod replicas;
 mod scrub;
 pub(crate) mod space;
 mod start;
+pub(crate) mod tails;
 pub(crate) mod waits;
 
 pub(crate) use error::StartError;

@@ -3,18 +3,19 @@
 mod machine;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use breccia_shard::commit::CommitCounts;
 use breccia_shard::transactions::Locks;
 use breccia_shard::{DroppedTables, ShardMachine, requests};
 use breccia_store::{RowMarks, ShardEngine, StoreError};
-use breccia_types::{Level, RequestError, ShardId, TableId};
+use breccia_types::{Level, RequestError, ShardId, TableId, Timestamp};
 use parking_lot::RwLock;
 
 pub(crate) use self::machine::LocalMachines;
 use super::feed_progress::FeedProgress;
+use super::tails::Tails;
 use super::waits::Waits;
 use crate::storage::health::ShardHealth;
 
@@ -29,6 +30,7 @@ pub(crate) struct ShardData {
     pub(crate) marks: Arc<RowMarks>,
     pub(crate) feeds: FeedProgress,
     pub(crate) waits: Arc<Waits>,
+    pub(crate) tails: Tails,
     locks: Locks,
     engine: Arc<ArcSwap<Arc<dyn ShardEngine>>>,
     /// The tables that the shard knows to be dropped. A table is added before its rows are deleted.
@@ -37,6 +39,8 @@ pub(crate) struct ShardData {
     commits: ArcSwap<CommitCounts>,
     /// The shard's feature level; the initial level until the state machine is open.
     level: AtomicU16,
+    /// See [`ShardData::written_until`].
+    written_until: AtomicI64,
     /// The fuel used by functions that would run again if the process crashed now.
     fuel_at_risk: AtomicU64,
     /// Whether the replica has applied the seal of a split.
@@ -72,11 +76,13 @@ impl ShardData {
             marks,
             feeds: FeedProgress::default(),
             waits: Arc::default(),
+            tails: Tails::default(),
             locks: Locks::default(),
             engine,
             dropped: ArcSwap::default(),
             commits: ArcSwap::default(),
             level: AtomicU16::new(Level::INITIAL.get()),
+            written_until: AtomicI64::new(Timestamp::MIN.as_micros()),
             fuel_at_risk: AtomicU64::default(),
             is_sealed: AtomicBool::default(),
             is_sealing: RwLock::default(),
@@ -175,6 +181,16 @@ impl ShardData {
         Level::new(self.level.load(Ordering::Acquire))
     }
 
+    /// A time that follows every command which an earlier read has seen.
+    pub(crate) fn written_until(&self) -> Timestamp {
+        Timestamp::from_micros(self.written_until.load(Ordering::SeqCst))
+    }
+
+    /// Must be called before the commands up to this time become visible.
+    fn announce(&self, until: Timestamp) {
+        self.written_until.fetch_max(until.as_micros(), Ordering::SeqCst);
+    }
+
     /// Makes the state machine's dropped tables, commit counts, feature level and seal visible to
     /// readers.
     fn publish(&self, machine: &ShardMachine) {
@@ -186,6 +202,7 @@ impl ShardData {
             self.commits.store(Arc::new(machine.commits().clone()));
         }
         self.level.store(machine.level().get(), Ordering::Release);
+        self.announce(machine.applied().timestamp);
         if machine.is_sealed() {
             self.is_sealed.store(true, Ordering::SeqCst);
         }

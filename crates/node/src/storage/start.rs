@@ -70,6 +70,7 @@ pub(crate) fn start(
         services: options.services.clone(),
         health: Arc::clone(&shared.health),
         cluster: Arc::clone(&shared.view),
+        clock: Arc::clone(&shared.clock),
         commands_applied: Arc::clone(&commands_applied),
         shards: parking_lot::RwLock::default(),
         marks: Arc::default(),

@@ -198,8 +198,6 @@ pub struct QueryOptions {
     pub skips_unfit_rows: bool,
     /// Whether an unavailable shard causes a warning instead of an error.
     pub allows_partial: bool,
-    /// Whether the query must see every transaction completely or not at all.
-    pub is_consistent: bool,
     /// Whether the query skips the row executor.
     pub is_analytical: bool,
     /// How stale the rows may be. Reads are linearizable if this is `None`.

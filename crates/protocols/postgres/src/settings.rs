@@ -224,7 +224,6 @@ impl Values {
             "breccia.non_atomic" => self.write.is_non_atomic = value == "on",
             "breccia.short_writes" => self.write.skips_short_paths = value == "off",
             "breccia.allow_partial" => self.query.allows_partial = value == "on",
-            "breccia.consistency" => self.query.is_consistent = value == "snapshot",
             "breccia.executor" => {
                 self.query.is_analytical = value == "analytical";
                 self.write.is_analytical = self.query.is_analytical;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use breccia_postgres_values::{Type, Value, order};
 use breccia_types::kv::Direction;
 use breccia_types::reduce::KeyRange;
+use breccia_types::validity::Validity;
 use breccia_types::{LogIndex, ServiceId, ShardId, TableId, TableView, Timestamp};
 use bytes::Bytes;
 
@@ -121,6 +122,8 @@ pub struct Selected {
     pub stamps: Vec<(ShardId, Stamp)>,
     /// The answers to the selections that concern these shards.
     pub answers: Vec<Answer>,
+    /// What the leaders know about these states.
+    pub validity: Validity,
 }
 
 /// The rows of one selection in the shards of one node.
@@ -189,6 +192,17 @@ impl Search {
 }
 
 impl Selected {
+    /// Adds the rows of other shards.
+    pub fn append(&mut self, mut other: Self) {
+        if self.stamps.is_empty() {
+            *self = other;
+        } else {
+            self.stamps.append(&mut other.stamps);
+            self.answers.append(&mut other.answers);
+            self.validity = self.validity.and(other.validity);
+        }
+    }
+
     /// The memory that the values of the rows take.
     pub fn bytes(&self) -> usize {
         self.answers.iter().flat_map(|answer| &answer.rows).map(Row::bytes).sum()

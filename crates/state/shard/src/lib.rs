@@ -21,6 +21,7 @@ pub mod cells;
 pub mod executor;
 pub mod machine;
 pub mod reduce;
+pub mod replay;
 pub mod requests;
 pub mod route;
 pub mod row_format;

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use breccia_schema::limits::COMMAND_COST_MAX;
-use breccia_store::{Applied, Reader, ShardBatch, ShardEngine, StoreError, Transaction};
+use breccia_store::{
+    Applied, HeldSnapshot, Reader, ShardBatch, ShardEngine, StoreError, Transaction,
+};
 use breccia_types::limits::{ENTRY_FUEL_MAX, ENTRY_REPLY_BYTES_MAX, ENTRY_WRITTEN_BYTES_MAX};
-use breccia_types::{Command, Entry, Level, Outcome, Rejected, TableId, Timestamp};
+use breccia_types::{Command, Entry, Level, Outcome, Rejected, ShardId, TableId, Timestamp};
 
 use bytes::Bytes;
 
@@ -31,7 +33,7 @@ pub(crate) const RETIRED: &[u8] = &[1];
 /// Entries are first prepared, which determines their writes and replies, and then committed once
 /// the writes are stored. Preparing alone has no effect.
 pub struct ShardMachine {
-    shard: Arc<dyn ShardEngine>,
+    shard: State,
     services: Services,
     applied: Applied,
     dropped: DroppedTables,
@@ -42,6 +44,27 @@ pub struct ShardMachine {
     commits: CommitCounts,
     level: Level,
     is_sealed: bool,
+}
+
+enum State {
+    Current(Arc<dyn ShardEngine>),
+    Held(ShardId, Arc<dyn HeldSnapshot>),
+}
+
+impl State {
+    fn id(&self) -> ShardId {
+        match self {
+            Self::Current(engine) => engine.shard(),
+            Self::Held(id, _) => *id,
+        }
+    }
+
+    fn reader(&self) -> &dyn Reader {
+        match self {
+            Self::Current(engine) => engine.as_ref(),
+            Self::Held(_, snapshot) => snapshot.reader(),
+        }
+    }
 }
 
 /// The effects of entries, decided but not yet written.
@@ -64,6 +87,12 @@ pub struct Prepared {
 }
 
 impl Prepared {
+    /// The position after the entries.
+    #[must_use]
+    pub const fn applied(&self) -> Applied {
+        self.applied
+    }
+
     /// The fuel that functions used.
     #[must_use]
     pub const fn fuel_used(&self) -> u64 {
@@ -89,17 +118,29 @@ impl ShardMachine {
     /// Any error from reading the shard's own records, or [`StoreError::TooOld`] if this build does
     /// not support the shard's feature level.
     pub fn open(shard: Arc<dyn ShardEngine>, services: Services) -> Result<Self, StoreError> {
+        Self::over(State::Current(shard), services)
+    }
+
+    /// Opens a state machine that prepares entries as if the shard still had an earlier state.
+    pub(crate) fn at(
+        (id, snapshot): (ShardId, Arc<dyn HeldSnapshot>),
+        services: Services,
+    ) -> Result<Self, StoreError> {
+        Self::over(State::Held(id, snapshot), services)
+    }
+
+    fn over(shard: State, services: Services) -> Result<Self, StoreError> {
         // Read the level first, because it gives the clearest error if a newer version wrote the
         // other records.
-        let level = upgrade::level_of(shard.as_ref())?;
-        let applied = read_applied(shard.as_ref())?;
-        let dropped = DroppedTables::read(shard.as_ref())?;
-        let feeds = Feeds::of(&Transaction::new(shard.as_ref()))?;
-        let indexed = IndexedTables::of(&Transaction::new(shard.as_ref()))?;
-        let schemas = Schemas::default().reloaded(&Transaction::new(shard.as_ref()))?;
-        let commits = CommitCounts::read(shard.as_ref())?;
-        let is_sealed = split::sealed_at(shard.as_ref())?.is_some();
-        let loaded = LockTable::load(shard.as_ref())?;
+        let level = upgrade::level_of(shard.reader())?;
+        let applied = read_applied(shard.reader())?;
+        let dropped = DroppedTables::read(shard.reader())?;
+        let feeds = Feeds::of(&Transaction::new(shard.reader()))?;
+        let indexed = IndexedTables::of(&Transaction::new(shard.reader()))?;
+        let schemas = Schemas::default().reloaded(&Transaction::new(shard.reader()))?;
+        let commits = CommitCounts::read(shard.reader())?;
+        let is_sealed = split::sealed_at(shard.reader())?.is_some();
+        let loaded = LockTable::load(shard.reader())?;
         let locks = Locks::default();
         locks.update(|table| *table = loaded);
         Ok(Self {
@@ -183,7 +224,7 @@ impl ShardMachine {
         position: Option<&[u8]>,
     ) -> Result<Prepared, StoreError> {
         let locks = self.locks.read();
-        let mut transaction = Transaction::new(self.shard.as_ref());
+        let mut transaction = Transaction::new(self.shard.reader());
         self.feeds.capture_in(&mut transaction);
         let mut state = BatchState {
             indexes: Maintainer::start(self.indexed.clone(), self.level, &mut transaction),
@@ -347,7 +388,7 @@ impl ShardMachine {
     ) -> Result<Outcome, StoreError> {
         let request = Request::decode(command.payload.clone()).map_err(|_| unknown(command))?;
         let BatchState { transaction, locks, dropped, feeds, changed, requests, typed, .. } = state;
-        let shard = self.shard.shard();
+        let shard = self.shard.id();
         Applier { shard, transaction, locks, dropped, feeds, changed, requests, typed }
             .apply(request, command.request_id)
     }

@@ -26,6 +26,7 @@ pub mod transaction;
 mod cached;
 mod claim;
 mod entries;
+mod layer;
 mod lazy;
 mod marks;
 mod scratch;
@@ -47,6 +48,7 @@ pub use engine::{
 };
 pub use error::StoreError;
 pub use export::{CapturedExport, ExportFault};
+pub use layer::Layered;
 pub use lazy::LazySnapshot;
 pub use log::{LogOp, LogRow, LogStore, MemoryLog, RocksLog, RocksLogOptions, ScanLimits};
 pub use marks::RowMarks;

@@ -155,6 +155,17 @@ fn parquet_keeps_what_its_columns_cannot_represent() {
 }
 
 #[test]
+fn a_prefix_of_integer_keys_needs_no_leading_zeros() {
+    let (_folder, node) = Node::alone();
+    write(&node, "create table t (a int, b int, primary key (a, b))");
+    write(&node, "insert into t select i / 2 * 1000, i from generate_series(0, 19) i");
+    for a in (0..10_000).step_by(1_000) {
+        let rows = run(&node, &format!("export t --rows-only --prefix {a}/")).ok();
+        assert_eq!(rows.lines().count(), 2, "{a}");
+    }
+}
+
+#[test]
 fn the_copy_of_a_typed_table_has_its_constraints_defaults_and_identities() {
     let folder = tempfile::tempdir().expect("a folder");
     let dev = "dev --memory 192MiB --http 127.0.0.1:0 --resp 127.0.0.1:0 --shards 2 --backup-url b";

@@ -71,8 +71,9 @@ fn pages_have_exactly_the_acknowledged_offers_while_they_change_and_a_node_is_ki
     let explain = "explain analyze select id from offers where seller = 'acme' and price = 1";
     let plan = cluster.nodes[0].run(&["sql", "--format", "csv", explain]).ok();
     assert!(plan.contains("Index Cond: ((seller = 'acme') AND (price = 1))"), "{plan}");
-    // The analytical engine, which runs consistent queries, reports what each shard has done.
-    let plan = cluster.nodes[0].run(&["sql", "--consistent", "--format", "csv", explain]).ok();
+    // The analytical engine, which alone has `median`, reports what each shard has done.
+    let explain = explain.replace("select", "with unused as (select median(1)) select");
+    let plan = cluster.nodes[0].run(&["sql", "--format", "csv", &explain]).ok();
     assert!(plan.contains("used the index on 4 of 4 shards"), "{plan}");
 }
 

@@ -117,6 +117,21 @@ impl RaftGroup {
         self.shared.replica().is_some_and(|replica| replica.published.may_read())
     }
 
+    /// The time for which this replica remains the leader. A transfer can end that earlier, but
+    /// passes the node's clock on to the successor.
+    #[must_use]
+    pub fn lease_left(&self) -> Duration {
+        self.shared.replica().map_or(Duration::ZERO, |replica| replica.published.lease_left())
+    }
+
+    /// Waits until this leader has applied every entry that has its timestamp already.
+    pub fn drain(&self) -> ReadBarrier {
+        let waiting = self.shared.replica().and_then(|replica| {
+            replica.on(|state, now| state.wait_until_applied(state.raft.log().last().index, now))
+        });
+        waiting.unwrap_or_else(|| ReadBarrier::refused(self.shared.not_running().into()))
+    }
+
     /// The last applied entry, unless the replica's log has later ones. The leader's log may still
     /// have some. Cheap enough to call for every request.
     #[must_use]

@@ -16,7 +16,7 @@ use backon::{BackoffBuilder, ExponentialBuilder};
 use breccia_raft::{LONG_MESSAGE_BYTES, LogEntry, Message};
 use breccia_resources::tasks::TaskMonitor;
 use breccia_transport::{Duplex, Lane, Open, Transport};
-use breccia_types::{NodeId, ReplicaId, ShardId};
+use breccia_types::{NodeClock, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -56,6 +56,7 @@ pub(crate) struct PeerMessage {
 /// The outgoing message queues for all other nodes.
 pub(crate) struct Peers {
     transport: Arc<dyn Transport>,
+    clock: Arc<NodeClock>,
     runtime: Handle,
     monitor: TaskMonitor,
     /// Notified when messages to a node may have been lost.
@@ -103,9 +104,13 @@ impl PeerMessage {
 impl Peers {
     /// Creates the set without any queues. Must be called within the runtime that will run the
     /// sender tasks.
-    pub(crate) fn new(transport: Arc<dyn Transport>, monitor: TaskMonitor) -> Self {
+    pub(crate) fn new(
+        transport: Arc<dyn Transport>,
+        clock: Arc<NodeClock>,
+        monitor: TaskMonitor,
+    ) -> Self {
         let (receiver, queues) = (OnceLock::new(), Mutex::default());
-        Self { transport, runtime: Handle::current(), monitor, receiver, queues }
+        Self { transport, clock, runtime: Handle::current(), monitor, receiver, queues }
     }
 
     /// Sets the receiver to notify when messages may have been lost.
@@ -240,6 +245,7 @@ impl PeerQueue {
 /// The task that sends the messages of one queue to its node.
 struct PeerSender {
     transport: Arc<dyn Transport>,
+    clock: Arc<NodeClock>,
     receiver: Option<Weak<PeerReceiver>>,
     node: NodeId,
     lane: Lane,
@@ -250,6 +256,7 @@ impl PeerSender {
     fn new(peers: &Peers, node: NodeId, is_long: bool, queue: &Arc<PeerQueue>) -> Self {
         Self {
             transport: Arc::clone(&peers.transport),
+            clock: Arc::clone(&peers.clock),
             receiver: peers.receiver.get().cloned(),
             node,
             lane: if is_long { Lane::Bulk } else { Lane::Control },
@@ -302,7 +309,12 @@ impl PeerSender {
                     return;
                 }
             }
-            let frame = wire::encode_frame(&self.queue.take());
+            let messages = self.queue.take();
+            let mut frame = wire::encode_frame(&messages);
+            // The successor's timestamps must follow every horizon that this node has reported.
+            if messages.iter().any(|it| matches!(it.message, Message::TakeOver { .. })) {
+                frame = self.clock.stamp(frame);
+            }
             if sender.send(frame).await.is_err() {
                 return;
             }

@@ -129,6 +129,12 @@ impl PublishedState {
         }
     }
 
+    /// The time for which no other replica can become the leader, except by a transfer.
+    pub(crate) fn lease_left(&self) -> Duration {
+        let until = if self.is_stopped() { 0 } else { self.lease_until.load(Ordering::Acquire) };
+        Duration::from_micros(until.saturating_sub(clock::now().micros()))
+    }
+
     /// The time since the last contact with the leader or, on the leader, with a majority.
     pub(crate) fn since_contact(&self) -> Option<Duration> {
         let at = self.contact.load(Ordering::Relaxed);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use breccia_transport::{Duplex, Handler, Method, Peer, Refusal};
-use breccia_types::{NodeId, ShardId};
+use breccia_types::{NodeClock, NodeId, ShardId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
@@ -22,6 +22,7 @@ pub(crate) struct PeerReceiver {
     hosted: RwLock<BTreeMap<ShardId, HostedReplica>>,
     traffic: Arc<Traffic>,
     incoming: PathBuf,
+    clock: Arc<NodeClock>,
     /// Counter that names the directories of incoming snapshots.
     count: AtomicU64,
 }
@@ -35,8 +36,8 @@ struct HostedReplica {
 }
 
 impl PeerReceiver {
-    pub(crate) fn new(traffic: Arc<Traffic>, incoming: PathBuf) -> Self {
-        Self { hosted: RwLock::default(), traffic, incoming, count: AtomicU64::new(0) }
+    pub(crate) fn new(traffic: Arc<Traffic>, incoming: PathBuf, clock: Arc<NodeClock>) -> Self {
+        Self { hosted: RwLock::default(), traffic, incoming, clock, count: AtomicU64::new(0) }
     }
 
     /// Delivers a shard's messages to this run of its replica from now on.
@@ -86,7 +87,7 @@ impl PeerReceiver {
     }
 
     fn on_frame(&self, from: NodeId, frame: Bytes) {
-        let messages = match wire::decode_frame(frame) {
+        let messages = match wire::decode_frame(self.clock.receive(frame)) {
             Ok(messages) => messages,
             Err(error) => {
                 return tracing::error!(%from, %error, "cannot decode messages from another node");

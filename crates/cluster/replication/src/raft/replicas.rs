@@ -93,8 +93,9 @@ impl Replicas {
         let outgoing = emptied(&config.snapshots, "outgoing").map_err(folder)?;
         let incoming = emptied(&config.snapshots, "incoming").map_err(folder)?;
         let traffic = Arc::new(Traffic::new(config.traffic));
-        let receiver = Arc::new(PeerReceiver::new(Arc::clone(&traffic), incoming));
-        let peers = Arc::new(Peers::new(config.transport, monitor.clone()));
+        let clock = || Arc::clone(&config.clock);
+        let receiver = Arc::new(PeerReceiver::new(Arc::clone(&traffic), incoming, clock()));
+        let peers = Arc::new(Peers::new(config.transport, clock(), monitor.clone()));
         peers.report_to(&receiver);
         let heartbeat = config.timing.heartbeat;
         let ticking = ticker::run(Arc::downgrade(&receiver), Arc::downgrade(&log), heartbeat);

@@ -75,7 +75,8 @@ impl ReducerState {
             own: branch.head.shards.clone(),
             others: branch.rest.clone(),
         };
-        let open = Open { method: METHOD, header: request.encode(), lane: Lane::Bulk };
+        let open =
+            Open { method: METHOD, header: router.stamped(request.encode()), lane: Lane::Bulk };
         let lost = |error: TransportError| {
             if matches!(error, TransportError::Unreachable { .. }) {
                 router.suspects.add(node);
@@ -102,7 +103,9 @@ impl ReducerState {
                     )));
                 }
             };
-            match Message::decode(message).map_err(|error| unread(error.to_string()))? {
+            match Message::decode(router.received(message))
+                .map_err(|error| unread(error.to_string()))?
+            {
                 Message::Progress(progress) => told.set(progress),
                 Message::Gathered(gathered) => return Ok(gathered),
                 Message::Failed(error) => return Err(BranchFailure::Failed(error)),

@@ -34,7 +34,7 @@ impl Handler for Reducer {
     ) -> BoxFuture<'static, ()> {
         let reducer = self.clone();
         async move {
-            let end = match Request::decode(header) {
+            let end = match Request::decode(reducer.0.router.0.received(header)) {
                 Ok(request) => reducer.work_for(request, &mut duplex).await,
                 Err(error) => Some(Message::Failed(unread(&error))),
             };
@@ -58,7 +58,7 @@ impl Reducer {
         let mut working = std::pin::pin!(self.0.carry_out(own, others, &work));
         let mut ticks = interval(REDUCE_PROGRESS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let progress = || Message::Progress(meter.progress()).encode();
+        let progress = || self.0.router.0.stamped(Message::Progress(meter.progress()).encode());
         loop {
             tokio::select! {
                 end = &mut working => {

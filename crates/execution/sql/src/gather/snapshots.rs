@@ -1,4 +1,4 @@
-//! Takes the snapshots of a query that is consistent, or may send several requests to a shard.
+//! Takes the snapshot of a query that may send several requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,18 +26,18 @@ impl Gatherer {
         let may_repeat = plan.exists(|operator| Ok(operator.children().len() > 1))?;
         match stages {
             [] => Ok(()),
-            [only] if !self.is_consistent && !may_repeat && self.reads_once(only)? => Ok(()),
+            [only] if !may_repeat && self.reads_once(only)? => Ok(()),
             _ => self.take_snapshots(stages).await,
         }
     }
 
     fn reads_once(&self, stage: &Stage) -> Result<bool> {
         let (targets, _) = self.targets(stage)?;
-        let Some((first, others)) = targets.split_first() else { return Ok(true) };
+        let [first] = targets.as_slice() else { return Ok(targets.is_empty()) };
         // A page can end within a key only if that is a Redis collection.
         let is_one_row =
             first.keys.only_key().is_some() && !matches!(stage.plan()?.scan.view, View::Members(_));
-        Ok((is_one_row || !stage.is_paged()) && others.iter().all(|it| it.keys == first.keys))
+        Ok(is_one_row || !stage.is_paged())
     }
 
     /// Takes snapshots for all stages of the query, unless it has them.
@@ -45,21 +45,20 @@ impl Gatherer {
         if self.snapshots.get().is_some() {
             return Ok(());
         }
-        let (mut tables, mut shards) = (Vec::new(), BTreeSet::new());
+        let (mut tables, mut ranges, mut shards) = (Vec::new(), Vec::new(), BTreeSet::new());
         for stage in stages {
-            tables.push(Arc::clone(&stage.plan()?.scan.table));
-            shards.extend(self.targets(stage)?.1);
+            let (table, (targets, asked)) = (&stage.plan()?.scan.table, self.targets(stage)?);
+            ranges.extend(targets.into_iter().map(|target| (table.id, target.keys)));
+            tables.push(Arc::clone(table));
+            shards.extend(asked);
         }
+        ranges.dedup();
         let (node, scope) = (self.node.clone(), self.scope.clone());
         let shards = Vec::from_iter(self.after_splits(shards));
-        let is_consistent = self.is_consistent;
         let taking = self.spawn(async move {
-            let taken = if is_consistent {
-                Snapshots::take_consistent(&node, &tables, &shards, &scope).await
-            } else {
-                Snapshots::take(&node, &tables, &shards, &scope).await
-            };
-            taken.map_err(external)
+            Snapshots::take_ranges(&node, (&tables, ranges), &shards, &scope)
+                .await
+                .map_err(external)
         });
         let taken = taking.await?;
         self.snapshots.get_or_init(|| taken);

@@ -1,13 +1,13 @@
 //! Connects a query to the shards, for its stages and for the samples that order its joins.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use breccia_types::TableId;
-use breccia_types::reduce::{Meter, Scope};
+use breccia_types::reduce::Scope;
 use tokio::runtime::Handle;
 
-use super::{Asked, Request, Sql};
+use super::{Request, Sql};
 use crate::gather::Gatherer;
 use crate::statistics::Sampler;
 use crate::statistics::cache::Cache;
@@ -22,26 +22,21 @@ impl Sql {
         Cache::of(self.functions.modules()).forget(tables);
     }
 
-    pub(super) fn sampler(&self, Request { asked, report, account, .. }: &Request) -> Sampler {
-        let asked = Asked { within: asked.within / SAMPLE_TIME_DIVISOR, ..asked.clone() };
+    pub(super) fn sampler(&self, request: &Request) -> Sampler {
         Sampler {
-            gatherer: self.gatherer(&asked, &report.meter),
-            account: Arc::clone(account),
+            gatherer: self.gatherer(request, request.asked.within / SAMPLE_TIME_DIVISOR),
+            account: Arc::clone(&request.account),
             modules: Arc::clone(self.functions.modules()),
         }
     }
 
-    pub(super) fn gatherer(&self, asked: &Asked, meter: &Arc<Meter>) -> Arc<Gatherer> {
+    pub(super) fn gatherer(&self, request: &Request, within: Duration) -> Arc<Gatherer> {
+        let Request { asked, report, .. } = request;
         Arc::new(Gatherer {
             node: self.node.clone(),
-            scope: Scope {
-                misfits: asked.misfits,
-                gaps: asked.gaps,
-                within: asked.within,
-                ..Scope::default()
-            },
-            meter: Arc::clone(meter),
-            is_consistent: self.is_consistent,
+            scope: Scope { misfits: asked.misfits, gaps: asked.gaps, within, ..Scope::default() },
+            meter: Arc::clone(&report.meter),
+            lock_timeout: request.lock_timeout,
             snapshots: std::sync::OnceLock::new(),
             reports: Arc::default(),
             samples: parking_lot::Mutex::default(),

@@ -10,8 +10,8 @@
 )]
 
 mod answers;
+mod atomicity;
 mod cluster;
-mod consistent;
 mod corrections;
 mod decimals;
 mod disk_cache;

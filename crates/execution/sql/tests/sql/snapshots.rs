@@ -122,11 +122,9 @@ async fn snapshots_outlast_new_leaders_and_splits_and_end_with_their_queries() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_query_that_loses_a_snapshot_starts_again_unless_it_has_returned_rows() {
     let mut cluster = cluster_with(fill).await;
-    cluster.nodes.iter().for_each(|node| node.transactions().pause_resolver(true));
     let node = cluster.nodes.remove(2);
     let pairs = loaded(&node, "pairs", "n:integer", [json!({ "n": 0 })]).await;
     node.cluster().hand_over().await;
-    let consistent = sql(&node).consistent();
     let sql = sql(&node);
     // With its first snapshots, this query would never end.
     let until_written = "with recursive r as (select 0::numeric as total union all select s from r, \
@@ -135,7 +133,7 @@ async fn a_query_that_loses_a_snapshot_starts_again_unless_it_has_returned_rows(
     let until_decided = "with recursive r as (select 0::bigint as total union all select s from r, \
                          (select count(n) as s from pairs) where total < 2) \
                          select max(total) as n from r";
-    let whole = start_silent(&consistent, until_decided).await;
+    let whole = start_silent(&sql, until_decided).await;
     let keys = keys_apart(&node, &pairs, "key");
     Phased::prepare(&node, transfer(&[Arc::clone(&pairs), pairs], &keys, 1)).await.decide().await;
     put(&node, &node.table("t").await.unwrap(), "new", r#"{"n": 1}"#).await;
@@ -143,7 +141,7 @@ async fn a_query_that_loses_a_snapshot_starts_again_unless_it_has_returned_rows(
     cluster.nodes.remove(1).shutdown().await;
     let (begun, restarted, whole) = tokio::join!(rest(begun), silent, whole);
     let whole = whole.unwrap().unwrap().text();
-    assert_eq!(whole, "3", "a query remains consistent when it restarts");
+    assert_eq!(whole, "3", "a query that restarts has a snapshot again");
     let error = begun.unwrap_err();
     let error = request_error(&error);
     assert!(error.actor() == Actor::Retry && error.to_string().ends_with("run the query again"));

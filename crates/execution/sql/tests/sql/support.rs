@@ -63,10 +63,6 @@ impl Engine {
         Self { sql: self.sql.at(node.clone()), node }
     }
 
-    pub(crate) fn consistent(self) -> Self {
-        Self { sql: self.sql.consistent(), ..self }
-    }
-
     pub(crate) fn without_deadline(self) -> Self {
         Self { sql: self.sql.without_deadline(), ..self }
     }

@@ -144,7 +144,7 @@ impl Transaction {
         let rows = match keys {
             [] => Ok(Vec::new()),
             [key] => node.get(table, key).await.map(|row| vec![row]),
-            keys => node.multi_get_all(table, keys, TRANSACTION_BYTES_MAX).await,
+            keys => node.scans().get_latest(table, keys, TRANSACTION_BYTES_MAX).await,
         };
         rows.map_err(|error| match error {
             RequestError::InvalidArgument { argument: "keys", .. } => {

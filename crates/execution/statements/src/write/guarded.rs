@@ -169,7 +169,8 @@ impl Execution<'_> {
     }
 
     pub(super) async fn stored_rows(&self, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
-        let reading = self.statements.node.multi_get_all(&self.table, keys, TRANSACTION_BYTES_MAX);
+        let scans = self.statements.node.scans();
+        let reading = scans.get_latest(&self.table, keys, TRANSACTION_BYTES_MAX);
         let mut rows = reading.await.map_err(|error| match error {
             RequestError::InvalidArgument { argument: "keys", .. } => too_large(self.write),
             error => definite(error),

@@ -16,7 +16,7 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
 use super::{Execution, revision};
-use crate::errors::{error_of, lock_timeout, unknown_outcome};
+use crate::errors::{error_of, unknown_outcome};
 use crate::load::Load;
 use crate::{Request, Statements};
 
@@ -145,7 +145,7 @@ fn result_of(status: &PassStatus, has_timed_out: bool) -> Result<u64> {
     if !has_timed_out || status.end != Some(PassEnd::Canceled) {
         return Err(error);
     }
-    let timeout = lock_timeout();
+    let timeout = breccia_reader::lock_timeout();
     // Tools repeat a statement after 55P03, which would change rows twice.
     let state = if status.rows_changed == 0 { timeout.state() } else { error.state() };
     Err(Error::new(state, timeout.message()).with_detail(error.detail().unwrap_or_default()))

@@ -17,9 +17,7 @@ pub(crate) enum GateRequest {
     Probe,
     /// Hold back decisions for at most `lease`, and report the mark if none remains open.
     Close { token: u64, lease: Duration },
-    /// Report the mark, and then open the gate.
-    Confirm { token: u64 },
-    /// Only open the gate.
+    /// Open the gate.
     Open { token: u64 },
 }
 
@@ -41,10 +39,6 @@ impl GateRequest {
                 to.put_varint(token);
                 to.put_duration(lease);
             }
-            Self::Confirm { token } => {
-                to.put_u8(2);
-                to.put_varint(token);
-            }
             Self::Open { token } => {
                 to.put_u8(3);
                 to.put_varint(token);
@@ -58,7 +52,6 @@ impl GateRequest {
         let request = match from.take_u8()? {
             0 => Self::Probe,
             1 => Self::Close { token: from.take_varint()?, lease: from.take_duration()? },
-            2 => Self::Confirm { token: from.take_varint()? },
             3 => Self::Open { token: from.take_varint()? },
             tag => return Err(from.unknown("gate request", tag)),
         };
@@ -98,7 +91,6 @@ mod tests {
         for (request, bytes) in [
             (GateRequest::Probe, &[1, 0][..]),
             (GateRequest::Close { token: 7, lease: Duration::from_micros(9) }, &[1, 1, 7, 9]),
-            (GateRequest::Confirm { token: 7 }, &[1, 2, 7]),
             (GateRequest::Open { token: 7 }, &[1, 3, 7]),
         ] {
             assert_eq!(request.encode(), bytes);

@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use breccia_router::{LocalError, Work};
-use breccia_shard::transactions::stored_mark;
 use breccia_types::ShardId;
 use breccia_types::reduce::Part;
 use futures::future::{BoxFuture, FutureExt, try_join_all};
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::{LocalReducer, internal};
@@ -40,11 +38,6 @@ impl LocalReducer {
                 }
                 try_join_all(closing).await?
             }
-            GateRequest::Confirm { token } => {
-                let marks = stored_marks(leaders.clone()).await?;
-                leaders.iter().for_each(|leader| leader.open_gate(token));
-                marks
-            }
             GateRequest::Open { token } => {
                 leaders.iter().for_each(|leader| leader.open_gate(token));
                 Vec::new()
@@ -76,13 +69,4 @@ impl LocalReducer {
         let mark = (table.open_decisions().len() == 0).then(|| table.mark());
         Ok(ShardMark { shard, mark })
     }
-}
-
-/// Reads the marks from the rows, because a snapshot can have a decision before the cache does.
-async fn stored_marks(leaders: Vec<LocalShard>) -> Result<Vec<ShardMark>, LocalError> {
-    let read = |leader: LocalShard| match stored_mark(leader.data.engine().as_ref()) {
-        Ok(mark) => Ok(ShardMark { shard: leader.id(), mark: Some(mark) }),
-        Err(error) => Err(leader.or_retry(leader.on_read_error(&error))),
-    };
-    spawn_blocking(move || leaders.into_iter().map(read).collect()).await.map_err(internal)?
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use breccia_lookup::{Request, Selected, Selection, Stamp};
 use breccia_router::Consistency;
+use breccia_types::validity::Validity;
 use breccia_types::{NodeId, ShardId};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -38,8 +39,8 @@ pub(in crate::requests) struct FollowerReads {
 #[derive(Default)]
 struct Inquiry {
     shards: Mutex<Vec<ShardId>>,
-    /// In ascending order, without the shards that the node could not serve.
-    stamps: OnceCell<Vec<(ShardId, Stamp)>>,
+    /// Its stamps are in ascending order, and omit the shards that the node could not serve.
+    response: OnceCell<Selected>,
 }
 
 impl ScansHandle {
@@ -58,6 +59,7 @@ impl ScansHandle {
             request.shards.iter().any(|(_, stamp)| stamp.is_none()).then_some((leader, request))
         });
         let inquiries = Vec::from_iter(unstamped);
+        let mut validity = Validity::default();
         if !inquiries.is_empty() {
             let expected_by = deadline.min(Instant::now() + STAMPS_TIMEOUT);
             let asking = inquiries.iter().map(|&(leader, to)| self.inquire(leader, to, deadline));
@@ -67,13 +69,18 @@ impl ScansHandle {
                 }
                 return None;
             };
+            let responses = answered.iter().filter_map(|it| it.response.get());
+            validity = responses.map(|it| it.validity).fold(validity, Validity::and);
+            (!validity.has_pending).then_some(())?;
             for (shard, stamp) in &mut shards {
                 *stamp = stamp.or_else(|| answered.iter().find_map(|it| it.stamp_of(*shard)));
             }
         }
         let request = Request { shards, selections };
         let reply = requests.local.select_at_stamps(&request)?;
-        reply.inspect_err(|_| requests.follower_reads.pause(&request.selections)).ok()
+        let selected =
+            reply.inspect_err(|_| requests.follower_reads.pause(&request.selections)).ok()?;
+        Some(Selected { validity: validity.and(selected.validity), ..selected })
     }
 
     /// Whether this node can probably answer all messages, and would save work by that.
@@ -105,9 +112,9 @@ impl ScansHandle {
             tokio::task::yield_now().await;
             let request = reads.close(leader, &inquiry);
             let reply = self.send(Destination::Leader(leader), &request, deadline).await;
-            reply.ok().and_then(Result::ok).unwrap_or_default().stamps
+            reply.ok().and_then(Result::ok).unwrap_or_default()
         };
-        inquiry.stamps.get_or_init(ask).await;
+        inquiry.response.get_or_init(ask).await;
         inquiry
     }
 }
@@ -144,7 +151,7 @@ impl FollowerReads {
 
 impl Inquiry {
     fn stamp_of(&self, shard: ShardId) -> Option<Stamp> {
-        let stamps = self.stamps.get()?;
+        let stamps = &self.response.get()?.stamps;
         let at = stamps.binary_search_by_key(&shard, |(shard, _)| *shard).ok()?;
         stamps.get(at).map(|(_, stamp)| *stamp)
     }

@@ -8,11 +8,14 @@ use breccia_lookup::{
     Refusal, Reply, Request, Search, Selected, Selection, Snapshot, Stamp, encode_reply, execute,
 };
 use breccia_router::{Consistency, LocalError, ShardRead};
+use breccia_shard::transactions::LockTable;
 use breccia_types::ShardId;
+use breccia_types::validity::Validity;
 use bytes::Bytes;
 use futures::future::join_all;
 
 use crate::requests::local::{LocalExecutor, malformed, not_run};
+use crate::requests::snapshots::pin::Pin;
 use crate::storage::local::LocalShard;
 use crate::storage::waits::read_claim;
 
@@ -48,10 +51,11 @@ impl LocalExecutor {
         {
             Box::pin(self.await_keys(&replicas, &request.selections)).await?;
         }
-        match self.execute_on(&replicas, &request.selections, false) {
-            Ok(selected) => Ok(Ok(selected)),
-            Err(_) => Box::pin(self.execute_blocking(replicas, &request.selections)).await,
+        if let Ok(selected) = self.execute_on(&replicas, &[], &request.selections, false) {
+            return Ok(Ok(selected));
         }
+        let (local, selections) = (self.clone(), Arc::clone(&request.selections));
+        Box::pin(self.blocking(move || local.execute_on(&replicas, &[], &selections, true))).await
     }
 
     /// Whether this node's replica of a shard can be read at once: as the leader, or as a follower
@@ -75,7 +79,7 @@ impl LocalExecutor {
             }
             replicas.push((found.clone(), stamp));
         }
-        match self.execute_on(&replicas, &request.selections, false) {
+        match self.execute_on(&replicas, &expected, &request.selections, false) {
             Ok(selected) if !expected.iter().all(|it| selected.stamps.contains(it)) => None,
             reply => Some(reply),
         }
@@ -132,37 +136,88 @@ impl LocalExecutor {
         Ok(())
     }
 
-    async fn execute_blocking(
+    async fn blocking(
         &self,
-        replicas: Vec<Replica>,
-        selections: &Arc<[Selection]>,
+        read: impl FnOnce() -> Reply + Send + 'static,
     ) -> Result<Reply, LocalError> {
         let _waiting = trace::wait(Stage::Read);
         let permit = self.read_limits.enter_selections().await;
-        let local = self.clone();
-        let selections = Arc::clone(selections);
-        let reading = move || (local.execute_on(&replicas, &selections, true), permit);
-        let (reply, permit) = tokio::task::spawn_blocking(reading).await.map_err(malformed)?;
+        let reading = tokio::task::spawn_blocking(move || (read(), permit));
+        let (reply, permit) = reading.await.map_err(malformed)?;
         permit.finish(reply_bytes(&reply));
         Ok(reply)
     }
 
-    fn execute_on(&self, replicas: &[Replica], selections: &[Selection], may_wait: bool) -> Reply {
-        let engines = Vec::from_iter(replicas.iter().map(|(found, _)| found.data.engine()));
-        let snapshots = replicas.iter().zip(&engines).map(|((found, earlier), engine)| Snapshot {
+    /// Answers selections from a pinned state.
+    pub(in crate::requests) async fn select_pinned(
+        &self,
+        pin: Arc<Pin>,
+        selections: Arc<[Selection]>,
+    ) -> Result<Reply, LocalError> {
+        let local = self.clone();
+        self.blocking(move || {
+            let state = pin.read();
+            let snapshot = Snapshot { shard: pin.shard.id(), state: state.reader(), earlier: None };
+            let selected = execute(&selections, &[snapshot], state.now(), true)?;
+            local.check(&selections, std::iter::once(&pin.shard)).map(|()| selected)
+        })
+        .await
+    }
+
+    /// Reads the present states. The validity of `followers` is that of their stamps.
+    fn execute_on(
+        &self,
+        replicas: &[Replica],
+        followers: &[(ShardId, Stamp)],
+        selections: &[Selection],
+        may_wait: bool,
+    ) -> Reply {
+        let shards = replicas.iter().map(|(found, _)| found);
+        let leaders = shards.clone().filter(|it| followers.iter().all(|(id, _)| *id != it.id()));
+        let validity = leaders
+            .map(|found| self.validity_of(found, |locks| has_pending(locks, selections)))
+            .fold(Validity::default(), Validity::and);
+        let engines = Vec::from_iter(shards.clone().map(|found| found.data.engine()));
+        let states = Vec::from_iter(engines.iter().map(|it| it.brief_snapshot(may_wait)));
+        let snapshots = replicas.iter().zip(&states).map(|((found, earlier), state)| Snapshot {
             shard: found.id(),
-            state: engine.brief_snapshot(may_wait),
+            state: state.as_ref(),
             earlier: *earlier,
         });
-        let snapshots = Vec::from_iter(snapshots);
         // At a time from before the snapshots, the entries of expired rows could still be visible.
-        let selected = execute(selections, &snapshots, self.clock.now(), may_wait)?;
+        let selected = execute(selections, &Vec::from_iter(snapshots), self.clock.now(), may_wait)?;
+        self.check(selections, shards)?;
+        Ok(Selected { validity: validity.and(selected.validity), ..selected })
+    }
+
+    /// Checks, after reading, that the tables still exist and belong to no service.
+    fn check<'s>(
+        &self,
+        selections: &[Selection],
+        shards: impl Iterator<Item = &'s LocalShard> + Clone,
+    ) -> Result<(), Refusal> {
         let is_supported = |Selection { shape, .. }: &Selection| {
             (shape.revision.is_some() || matches!(self.forms.of(shape.owner), Ok(None)))
-                && replicas.iter().all(|(found, _)| found.data.check_table(shape.owner).is_ok())
+                && shards.clone().all(|found| found.data.check_table(shape.owner).is_ok())
         };
-        selections.iter().all(is_supported).then_some(selected).ok_or(Refusal::Unsupported)
+        selections.iter().all(is_supported).then_some(()).ok_or(Refusal::Unsupported)
     }
+}
+
+/// Whether a part writes a row that a selection may read. A request without any asks for stamps,
+/// at which any row can be read.
+fn has_pending(locks: &LockTable, selections: &[Selection]) -> bool {
+    let reads_pending = |Selection { shape, search, .. }: &Selection| {
+        let table = shape.table.id;
+        match search {
+            Search::Keys(keys) => keys.iter().any(|(_, key)| locks.has_pending_write(table, key)),
+            Search::Ranges { ranges, .. } => {
+                ranges.iter().any(|(_, keys)| locks.has_pending_writes(table, keys))
+            }
+            Search::Index { keys, .. } => locks.has_pending_writes(table, keys),
+        }
+    };
+    selections.is_empty() || selections.iter().any(reads_pending)
 }
 
 /// Checks the position before the locks, which are updated first. If a later snapshot still has the

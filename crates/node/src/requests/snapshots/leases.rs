@@ -5,21 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_router::LocalError;
-use breccia_store::HeldSnapshot;
 use breccia_types::{NodeId, RequestError, ShardId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::pin::Pin;
 use super::wire::Lease;
 use super::{ABANDONED_AFTER, LEASE_DURATION, RENEWAL_INTERVAL, SNAPSHOTS_MAX};
-use crate::storage::local::LocalShard;
-
-/// A snapshot, and the replica of which it was taken.
-pub(crate) type Leased = (LocalShard, Arc<dyn HeldSnapshot>);
 
 /// Holds each snapshot until it is released or its lease expires.
-pub(crate) struct Leases<T = Leased> {
+pub(crate) struct Leases<T = Arc<Pin>> {
     node: NodeId,
     stop: CancellationToken,
     /// Canceled when the node grants no more leases.
@@ -62,13 +58,15 @@ impl<T: Clone + Send + 'static> Leases<T> {
         })
     }
 
-    pub(crate) fn renew(&self, leases: &[Lease]) {
+    /// Renews leases, and returns the snapshots of those that have not expired.
+    pub(crate) fn renew(&self, leases: &[Lease]) -> Vec<T> {
         let mut held = self.held.lock();
-        for lease in leases {
-            if let Some(held) = held.get_mut(lease) {
-                held.renewed = Instant::now();
-            }
-        }
+        let renew = |lease| {
+            let held = held.get_mut(lease)?;
+            held.renewed = Instant::now();
+            Some(held.snapshot.clone())
+        };
+        leases.iter().filter_map(renew).collect()
     }
 
     pub(crate) async fn release(&self, leases: &[Lease]) {

@@ -1,13 +1,19 @@
 //! The requests for snapshots, which travel between nodes as a reduction.
 
-use breccia_types::reduce::Order;
+use std::time::Duration;
+
+use breccia_types::reduce::{KeyRange, Order};
+use breccia_types::validity::Validity;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{NodeId, ReductionId, RequestError, ShardId, TableId};
+use breccia_types::{NodeId, ReductionId, RequestError, ShardId, TableId, Timestamp};
 use bytes::Bytes;
 
 /// The reduction whose request is a [`SnapshotRequest`].
-pub(super) const REDUCTION: ReductionId = ReductionId::new(100);
-const VERSION: u8 = 1;
+pub(crate) const REDUCTION: ReductionId = ReductionId::new(100);
+const VERSION: u8 = 2;
+
+/// The client's limit on each wait for a transaction.
+pub(crate) type LockTimeout = Option<Duration>;
 
 /// Identifies a snapshot that a node holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -20,8 +26,8 @@ pub(crate) struct Lease {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SnapshotRequest {
-    /// Takes a snapshot for reading these tables. A partial is a concatenation of leases.
-    Take(Vec<TableId>),
+    /// Takes a snapshot for reading these ranges. A partial is a concatenation of [`Grant`]s.
+    Take(Vec<(TableId, KeyRange)>, LockTimeout),
     /// Runs another reduction over snapshots.
     Read {
         leases: Vec<Lease>,
@@ -30,10 +36,30 @@ pub(crate) enum SnapshotRequest {
     },
     Renew(Vec<Lease>),
     Release(Vec<Lease>),
+    /// Gives snapshots exactly the commits before a time. A partial is a concatenation of
+    /// [`Grant`]s, which omits the snapshots for which that is no longer possible.
+    Advance(Vec<Lease>, Timestamp),
+    /// Answers an encoded request for selections. A partial has the reply of each shard, as bytes.
+    Select(Vec<Lease>, Bytes),
+    /// Answers an encoded get or scan from the snapshot of one shard.
+    Rows(Vec<Lease>, Bytes),
+    /// Runs another reduction over a snapshot of a single shard, which needs no lease.
+    Once {
+        reduction: ReductionId,
+        request: Bytes,
+        lock_timeout: LockTimeout,
+    },
+}
+
+/// The response of one shard.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Grant {
+    pub(crate) lease: Lease,
+    pub(crate) validity: Validity,
 }
 
 impl SnapshotRequest {
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut out = vec![VERSION];
         let mut to = Writer::new(&mut out);
         let mut put_leases = |tag, leases: &[Lease]| {
@@ -41,9 +67,16 @@ impl SnapshotRequest {
             to.put_many(leases, |to, lease| lease.put(to));
         };
         match self {
-            Self::Take(tables) => {
+            Self::Take(ranges, lock_timeout) => {
                 to.put_u8(0);
-                to.put_many(tables, |to, table| to.put_varint(table.get().into()));
+                to.put_many(ranges, |to, (table, keys)| {
+                    to.put_varint(table.get().into());
+                    to.put_bytes(&keys.prefix);
+                    for bound in [&keys.from, &keys.to] {
+                        to.put_option(bound.as_deref(), Writer::put_bytes);
+                    }
+                });
+                to.put_option(*lock_timeout, Writer::put_duration);
             }
             Self::Read { leases, reduction, request } => {
                 put_leases(1, leases);
@@ -52,6 +85,24 @@ impl SnapshotRequest {
             }
             Self::Renew(leases) => put_leases(2, leases),
             Self::Release(leases) => put_leases(3, leases),
+            Self::Advance(leases, until) => {
+                put_leases(4, leases);
+                to.put_zigzag(until.as_micros());
+            }
+            Self::Select(leases, request) => {
+                put_leases(5, leases);
+                to.put_bytes(request);
+            }
+            Self::Rows(leases, read) => {
+                put_leases(7, leases);
+                to.put_bytes(read);
+            }
+            Self::Once { reduction, request, lock_timeout } => {
+                to.put_u8(6);
+                to.put_varint(reduction.get().into());
+                to.put_bytes(request);
+                to.put_option(*lock_timeout, Writer::put_duration);
+            }
         }
         out.into()
     }
@@ -65,7 +116,18 @@ impl SnapshotRequest {
     fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut from = Reader::versioned(bytes, VERSION)?;
         let request = match from.take_u8()? {
-            0 => Self::Take(from.take_many(1, |from| from.take_number().map(TableId::new))?),
+            0 => Self::Take(
+                from.take_many(4, |reader| {
+                    let (table, prefix) =
+                        (TableId::new(reader.take_number()?), reader.take_bytes()?);
+                    let from = reader.take_option(Reader::take_bytes)?;
+                    Ok((
+                        table,
+                        KeyRange { prefix, from, to: reader.take_option(Reader::take_bytes)? },
+                    ))
+                })?,
+                from.take_option(Reader::take_duration)?,
+            ),
             1 => Self::Read {
                 leases: from.take_many(3, Lease::take)?,
                 reduction: ReductionId::new(from.take_number()?),
@@ -73,6 +135,17 @@ impl SnapshotRequest {
             },
             2 => Self::Renew(from.take_many(3, Lease::take)?),
             3 => Self::Release(from.take_many(3, Lease::take)?),
+            4 => Self::Advance(
+                from.take_many(3, Lease::take)?,
+                Timestamp::from_micros(from.take_zigzag()?),
+            ),
+            5 => Self::Select(from.take_many(3, Lease::take)?, from.take_bytes()?),
+            6 => Self::Once {
+                reduction: ReductionId::new(from.take_number()?),
+                request: from.take_bytes()?,
+                lock_timeout: from.take_option(Reader::take_duration)?,
+            },
+            7 => Self::Rows(from.take_many(3, Lease::take)?, from.take_bytes()?),
             tag => return Err(from.unknown("snapshot request", tag)),
         };
         from.finish()?;
@@ -80,21 +153,34 @@ impl SnapshotRequest {
     }
 }
 
-impl Lease {
+impl Grant {
     pub(crate) fn encode(self) -> Bytes {
         let mut out = Vec::new();
-        self.put(&mut Writer::new(&mut out));
+        let to = &mut Writer::new(&mut out);
+        self.lease.put(to);
+        self.validity.put(to);
         out.into()
     }
 
-    pub(super) fn decode_all(bytes: Bytes) -> Result<Vec<Self>, DecodeError> {
-        let (end, mut from, mut leases) = (bytes.len(), Reader::new(bytes), Vec::new());
-        while from.position() < end {
-            leases.push(Self::take(&mut from)?);
-        }
-        Ok(leases)
+    pub(super) fn decode_all(partial: Option<Bytes>) -> Result<Vec<Self>, RequestError> {
+        let take = |from: &mut Reader| {
+            Ok(Self { lease: Lease::take(from)?, validity: Validity::take(from)? })
+        };
+        take_all(partial, take)
     }
+}
 
+/// Decodes the concatenated responses of several shards.
+pub(super) fn take_all<T>(
+    partial: Option<Bytes>,
+    take: impl Fn(&mut Reader) -> Result<T, DecodeError>,
+) -> Result<Vec<T>, RequestError> {
+    let mut from = Reader::new(partial.unwrap_or_default());
+    let items = std::iter::from_fn(|| (from.remaining() > 0).then(|| take(&mut from)));
+    items.collect::<Result<_, _>>().map_err(RequestError::internal)
+}
+
+impl Lease {
     fn put(self, to: &mut Writer<'_>) {
         to.put_varint(self.shard.get().into());
         to.put_varint(self.node.get());
@@ -114,13 +200,22 @@ mod tests {
     #[test]
     fn requests_keep_their_encoding() {
         let leases = || vec![Lease { shard: ShardId::new(5), node: NodeId::new(6), token: 7 }];
-        let (reduction, request) = (ReductionId::new(4), Bytes::from_static(&[9]));
-        let read = SnapshotRequest::Read { leases: leases(), reduction, request };
+        let (reduction, nine) = (ReductionId::new(4), || Bytes::from_static(&[9]));
+        let lock_timeout = Some(Duration::from_micros(3));
+        let range = (TableId::new(8), KeyRange { from: Some(nine()), ..KeyRange::default() });
+        let read = SnapshotRequest::Read { leases: leases(), reduction, request: nine() };
         for (request, bytes) in [
-            (SnapshotRequest::Take(vec![TableId::new(8)]), &[1, 0, 1, 8][..]),
-            (read, &[1, 1, 1, 5, 6, 7, 4, 1, 9]),
-            (SnapshotRequest::Renew(leases()), &[1, 2, 1, 5, 6, 7]),
-            (SnapshotRequest::Release(leases()), &[1, 3, 1, 5, 6, 7]),
+            (SnapshotRequest::Take(vec![range], None), &[2, 0, 1, 8, 0, 1, 1, 9, 0, 0][..]),
+            (read, &[2, 1, 1, 5, 6, 7, 4, 1, 9]),
+            (SnapshotRequest::Renew(leases()), &[2, 2, 1, 5, 6, 7]),
+            (SnapshotRequest::Release(leases()), &[2, 3, 1, 5, 6, 7]),
+            (SnapshotRequest::Advance(leases(), Timestamp::from_micros(4)), &[2, 4, 1, 5, 6, 7, 8]),
+            (SnapshotRequest::Select(leases(), nine()), &[2, 5, 1, 5, 6, 7, 1, 9]),
+            (
+                SnapshotRequest::Once { reduction, request: nine(), lock_timeout },
+                &[2, 6, 4, 1, 9, 1, 3],
+            ),
+            (SnapshotRequest::Rows(leases(), nine()), &[2, 7, 1, 5, 6, 7, 1, 9]),
         ] {
             assert_eq!(request.encode(), bytes);
             assert_eq!(SnapshotRequest::decode(request.encode()), Ok(request));

@@ -11,7 +11,7 @@ use breccia_shard::applied::{read_durable_position, read_position};
 use breccia_shard::machine::read_applied;
 use breccia_shard::{Services, ShardMachine, builds, passes};
 use breccia_store::{Durability, Engine, RowMarks, ShardEngine, StoreError};
-use breccia_types::{Entry, Outcome, ReplicaId, ShardId};
+use breccia_types::{Entry, Level, NodeClock, Outcome, ReplicaId, ShardId};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -26,6 +26,7 @@ pub(crate) struct LocalMachines {
     pub(crate) services: Services,
     pub(crate) health: Arc<NodeHealth>,
     pub(crate) cluster: Arc<ClusterView>,
+    pub(crate) clock: Arc<NodeClock>,
     pub(crate) commands_applied: Arc<AtomicU64>,
     pub(crate) shards: RwLock<BTreeMap<ShardId, Arc<ShardData>>>,
     pub(crate) marks: Arc<RowMarks>,
@@ -84,6 +85,7 @@ impl MachineSource for LocalMachines {
             store: Arc::new(LocalStore { data, engine, health }),
             services: self.services.clone(),
             cluster: Arc::clone(&self.cluster),
+            clock: Arc::clone(&self.clock),
             publishing: Arc::clone(&self.publishing),
             sealed: self.sealed.clone(),
             commands_applied: Arc::clone(&self.commands_applied),
@@ -99,6 +101,7 @@ struct LocalMachine {
     store: Arc<LocalStore>,
     services: Services,
     cluster: Arc<ClusterView>,
+    clock: Arc<NodeClock>,
     publishing: Arc<Mutex<()>>,
     sealed: watch::Sender<()>,
     commands_applied: Arc<AtomicU64>,
@@ -120,6 +123,9 @@ impl LocalMachine {
         }
         let data = &self.store.data;
         if data.id == ShardId::META {
+            if self.machine.level() >= Level::SMALL_STATEMENTS {
+                self.clock.begin_sharing();
+            }
             let _publishing = self.publishing.lock();
             self.cluster.publish_from(data.engine().as_ref());
         }
@@ -159,16 +165,19 @@ impl ReplicaMachine for LocalMachine {
         if let Some(dropped) = prepared.dropped() {
             data.dropped.store(Arc::new(dropped.clone()));
         }
+        data.announce(prepared.applied().timestamp);
         let [(_, batch)] = &write;
         let written = data.marks.around_write(batch, || engine.write(&write, Durability::Volatile));
         written.map_err(|error| self.store.on_write_error(&error))?;
         data.fuel_at_risk.fetch_add(prepared.fuel_used(), Ordering::Relaxed);
+        data.tails.record(entries);
         let changed = prepared.take_changed();
         let had_locks = !data.locks.is_empty();
         let outcomes = self.machine.commit(prepared);
         data.publish(&self.machine);
         if had_locks || !data.locks.is_empty() {
             data.waits.on_locks_changed();
+            data.tails.locks_changed.notify_waiters();
         }
         match self.machine.is_sealed() {
             // Readers that wait here must move on to the children.

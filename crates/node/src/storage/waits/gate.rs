@@ -1,4 +1,4 @@
-//! The gate, at which a leader holds back commits across shards while consistent views are taken.
+//! The gate, at which a leader holds back commits across shards while a backup begins.
 //!
 //! The gate only lets views succeed under load. A view must still validate its snapshots, because a
 //! lease can end and the leader can change.

@@ -116,6 +116,10 @@ impl Waits {
         self.version.load(Ordering::SeqCst)
     }
 
+    pub(crate) fn count_wait(&self) {
+        self.state.write().counters.waits += 1;
+    }
+
     pub(crate) fn counters(&self) -> WaitCounters {
         let state = self.state.read();
         let mut waiting = state.queue.waiting();

@@ -84,7 +84,6 @@ async fn settings_and_explain_reach_the_node() {
         mode: QueryMode::ExplainAnalyze,
         skips_unfit_rows: true,
         allows_partial: false,
-        is_consistent: true,
         is_analytical: false,
         staleness_max: Some(Duration::from_secs(2)),
     };

@@ -9,9 +9,6 @@ use super::app::App;
 
 pub(crate) use breccia_api::CONSISTENCY_METADATA as HEADER;
 
-/// The value that requests a query which sees no transaction in part.
-const SNAPSHOT: &str = "snapshot";
-
 impl App {
     /// Returns an app whose reads use the requested consistency. Without the header, reads are
     /// linearizable.
@@ -21,13 +18,6 @@ impl App {
     pub(crate) fn reading(&self, asked: Option<&[u8]>) -> Result<Self, RequestError> {
         let Some(asked) = asked else { return Ok(self.clone()) };
         Ok(self.at(self.node.reading(parse(asked)?)))
-    }
-
-    /// Like [`App::reading`], for an SQL query. Also returns whether it asks for `snapshot`.
-    #[cfg(feature = "sql")]
-    pub(crate) fn querying(&self, asked: Option<&[u8]>) -> Result<(Self, bool), RequestError> {
-        let is_consistent = asked.map(<[u8]>::trim_ascii) == Some(SNAPSHOT.as_bytes());
-        Ok((self.reading(asked.filter(|_| !is_consistent))?, is_consistent))
     }
 }
 
@@ -39,17 +29,12 @@ pub(crate) fn parse(asked: &[u8]) -> Result<Consistency, RequestError> {
     let text = std::str::from_utf8(asked).unwrap_or_default().trim();
     let millis = text.strip_prefix("stale:").and_then(|millis| millis.parse().ok());
     match (text, millis) {
-        ("linearizable", _) => Ok(Consistency::Linearizable),
+        ("linearizable" | "snapshot", _) => Ok(Consistency::Linearizable),
         ("strict", _) => Ok(Consistency::Strict),
         (_, Some(millis)) => Ok(Consistency::Stale { max: Duration::from_millis(millis) }),
-        (SNAPSHOT, _) => Err(RequestError::InvalidArgument {
-            argument: HEADER,
-            reason: "only SQL queries support snapshot".to_owned(),
-        }),
         _ => Err(RequestError::InvalidArgument {
             argument: HEADER,
-            reason: "use linearizable, strict, or stale:MILLISECONDS; SQL also supports snapshot"
-                .to_owned(),
+            reason: "use linearizable, strict, or stale:MILLISECONDS".to_owned(),
         }),
     }
 }

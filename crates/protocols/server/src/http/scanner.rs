@@ -2,7 +2,7 @@
 //!
 //! The scanner reads a page and hands it out in small chunks, at the client's pace. If the client is
 //! slow, the rest of the page is discarded and read again later. A paused scan therefore holds only
-//! a cursor, and can stay open for as long as its client likes.
+//! a cursor, and can stay open for as long as its client likes, unless it reads a snapshot.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -15,6 +15,7 @@ use breccia_shard::RowFormats;
 use breccia_types::changes::Part;
 use breccia_types::kv::{Cursor, Page, Row, Scan, ScanPart, Scanned, page_rows};
 use breccia_types::limits::SWITCHES_MAX;
+use breccia_types::reduce::KeyRange;
 use breccia_types::{RequestError, Table};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -56,6 +57,8 @@ pub(crate) struct Scanner<R = Row> {
     /// The share of the slots whose rows are returned.
     share: Part,
     has_begun: bool,
+    /// Whether the first page takes a snapshot, which `node` then reads.
+    takes_snapshot: bool,
     bounds: ScanBounds,
     page: Option<CurrentPage<R>>,
     /// The number of rows to read next. After a page is discarded, this is the number of its rows
@@ -108,6 +111,7 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
             part: Some(ScanPart::ALL),
             share: Part::ALL,
             has_begun: false,
+            takes_snapshot: false,
             bounds,
             page: None,
             page_rows,
@@ -127,6 +131,11 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
     /// Restricts the scan to a share of the slots.
     pub(crate) fn in_share(self, share: Part) -> Self {
         Self { share, ..self }
+    }
+
+    /// Makes all pages come from one snapshot.
+    pub(crate) fn at_snapshot(self, takes_snapshot: bool) -> Self {
+        Self { takes_snapshot, ..self }
     }
 
     /// The part to which the cursor of the last page refers.
@@ -195,39 +204,57 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
         let (node, pager, table) = (self.node.clone(), self.pager, Arc::clone(&self.table));
         let (deadline, part, has_begun) = (self.bounds.deadline, self.part, self.has_begun);
         let (share, memory) = (self.share, Arc::new(self.bounds.account.reservation()));
+        let takes_snapshot = std::mem::take(&mut self.takes_snapshot);
         let reading = tokio::spawn(async move {
-            let reading = read_page(&node, pager, table, (scan, part, share), has_begun);
-            let (table, (part, page)) =
+            let reading =
+                read_page(node, pager, table, (scan, part, share), [has_begun, takes_snapshot]);
+            let (source, (part, page)) =
                 deadline.limit(charge_reads_to(Arc::clone(&memory), reading)).await??;
-            Ok::<_, RequestError>((table, part, CurrentPage::start(page, chunk_rows_max, memory)))
+            Ok::<_, RequestError>((source, part, CurrentPage::start(page, chunk_rows_max, memory)))
         });
         let read = AbortOnDropHandle::new(reading).await.map_err(RequestError::internal)?;
-        let (table, part, (page, chunk, _chunk_memory)) = read?;
+        let ((node, table), part, (page, chunk, _chunk_memory)) = read?;
+        self.node = node;
         (self.table, self.part, self.page, self.has_begun) = (table, Some(part), Some(page), true);
         Ok(chunk)
     }
 }
 
-/// Reads a page, and returns it with its table. Before the first page a scan can still switch to a
+/// Reads a page, and returns it with its handle and table. Before the first page a scan can still switch to a
 /// new table of the same name, if its table was dropped. After that, it cannot.
 async fn read_page<R>(
-    node: &Node,
+    node: Node,
     pager: Pager<R>,
     mut table: Arc<Table>,
     (scan, part, share): (Scan, Option<ScanPart>, Part),
-    has_begun: bool,
-) -> Result<(Arc<Table>, (ScanPart, Page<R>)), RequestError> {
+    [has_begun, takes_snapshot]: [bool; 2],
+) -> Result<((Node, Arc<Table>), (ScanPart, Page<R>)), RequestError> {
     let mut retries = 0..if has_begun { 0 } else { SWITCHES_MAX };
     loop {
-        match pager(node.scans(), &table, scan.clone(), part, share).await {
+        let reader =
+            if takes_snapshot { at_snapshot(&node, &table, &scan).await? } else { node.clone() };
+        let page = pager(reader.scans(), &table, scan.clone(), part, share).await;
+        match page {
             Err(RequestError::TableDropped { .. }) if retries.next().is_some() => {
                 table = node.catalog().table_now(&table.name).await?;
             }
             Err(RequestError::TableDropped { id }) => {
                 return Err(RequestError::ScanOutdated { id, name: table.name.clone() });
             }
-            page => return Ok((table, page?)),
+            page => return Ok(((reader, table), page?)),
         }
+    }
+}
+
+async fn at_snapshot(node: &Node, table: &Table, scan: &Scan) -> Result<Node, RequestError> {
+    let Scan { prefix, from, to, .. } = scan.clone();
+    match node.scans().at_snapshot(table, KeyRange { prefix, from, to }).await? {
+        Some(_) if scan.cursor.is_some() => Err(RequestError::InvalidArgument {
+            argument: "cursor",
+            reason: "the scan has lost its snapshot with a node or a connection; start it again"
+                .to_owned(),
+        }),
+        pinned => Ok(pinned.unwrap_or_else(|| node.clone())),
     }
 }
 

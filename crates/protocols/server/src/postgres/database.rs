@@ -225,9 +225,8 @@ impl Database for NodeDatabase {
         let sql = stale.as_ref().unwrap_or(&self.sql);
         let overlaid = self.transaction().map(|it| it.reader(sql));
         let sql = overlaid.as_ref().unwrap_or(sql);
-        let consistent = options.is_consistent.then(|| sql.clone().consistent());
         let report = self.report.clone().unwrap_or_default();
-        let events = consistent.as_ref().unwrap_or(sql).query(translation, asked, mode, report);
+        let events = sql.query(translation, asked, mode, report);
         Box::pin(events.map(move |event: Result<Event>| -> Result<QueryEvent> {
             let event = event?;
             if let Some(check) = &revocation_check {
@@ -242,9 +241,6 @@ impl Database for NodeDatabase {
     }
 
     fn reader(&self, tables: &[Arc<UserTable>], options: QueryOptions) -> Option<Box<dyn Reader>> {
-        if options.is_consistent {
-            return None;
-        }
         let stale = options.staleness_max.map(|max| self.node.reading(Consistency::Stale { max }));
         let node = stale.unwrap_or_else(|| self.node.clone());
         open_reader(node, tables, self.transaction().as_deref(), options.allows_partial)

@@ -5,8 +5,6 @@
 mod access;
 mod cluster;
 mod connections;
-#[cfg(feature = "sql")]
-mod consistent;
 mod console;
 #[cfg(feature = "sql")]
 mod copy;
@@ -28,6 +26,8 @@ mod resp_cluster;
 mod rest;
 mod scan;
 mod service_admin;
+#[cfg(feature = "sql")]
+mod snapshots;
 #[cfg(feature = "sql")]
 mod sql;
 mod standard;

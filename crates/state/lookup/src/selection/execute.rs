@@ -15,6 +15,7 @@ use breccia_store::{Reader, RowIter, RowRef, ScanRange, TableReader};
 use breccia_types::kv::{Direction, Row};
 use breccia_types::reduce::KeyRange;
 use breccia_types::table::TableRef;
+use breccia_types::validity::Validity;
 use breccia_types::{ShardId, TableView, Timestamp};
 
 use super::collector::{Budget, Collector};
@@ -30,7 +31,7 @@ pub struct Snapshot<'r> {
     /// The shard.
     pub shard: ShardId,
     /// The state.
-    pub state: Box<dyn Reader + Send + 'r>,
+    pub state: &'r dyn Reader,
     /// The stamp of the statement's earlier read of the shard.
     pub earlier: Option<Stamp>,
 }
@@ -63,7 +64,7 @@ pub fn execute(
 ) -> Reply {
     let mut stamps = Vec::with_capacity(snapshots.len());
     for Snapshot { shard, state, earlier } in snapshots {
-        let applied = read_applied(state.as_ref())?;
+        let applied = read_applied(*state)?;
         let stamp = Stamp { applied: applied.index, applied_at: applied.timestamp, now };
         let kept = earlier.filter(|earlier| Stamp { now, ..*earlier } == stamp);
         stamps.push((*shard, kept.unwrap_or(stamp)));
@@ -82,7 +83,9 @@ pub fn execute(
         }
         answers.push(answer);
     }
-    Ok(Selected { stamps: execution.stamps, answers })
+    let applied = execution.stamps.iter().map(|(_, stamp)| stamp.applied_at).max();
+    let validity = Validity { applied: applied.unwrap_or(Timestamp::MIN), ..Validity::default() };
+    Ok(Selected { stamps: execution.stamps, answers, validity })
 }
 
 impl<'r> Execution<'r> {
@@ -131,14 +134,14 @@ impl<'r> Execution<'r> {
         let mut checked = None;
         for Snapshot { shard, state, .. } in self.snapshots {
             if selection.search.shards().any(|named| named == *shard) {
-                if revision_in(state.as_ref(), *owner)? != *revision {
+                if revision_in(*state, *owner)? != *revision {
                     return Err(Refusal::Unsupported);
                 }
                 checked = Some(state);
             }
         }
         let Some(state) = checked else { return Ok(None) };
-        let rewritten = if *is_rewritten { schema_in(state.as_ref(), *owner)? } else { None };
+        let rewritten = if *is_rewritten { schema_in(*state, *owner)? } else { None };
         Ok(Some(Decoder::new(table.id, Arc::clone(fields), rewritten)))
     }
 
@@ -179,7 +182,7 @@ impl<'r> Execution<'r> {
 
     fn state(&self, shard: ShardId) -> Option<ShardState<'r>> {
         let at = self.stamps.binary_search_by_key(&shard, |(shard, _)| *shard).ok()?;
-        Some((self.snapshots.get(at)?.state.as_ref(), self.stamps.get(at)?.1.now))
+        Some((self.snapshots.get(at)?.state, self.stamps.get(at)?.1.now))
     }
 
     fn table(&self, shard: ShardId, table: TableView) -> Option<TableReader<'r>> {

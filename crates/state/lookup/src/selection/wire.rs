@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! request     01 | count, (shard | flag [stamp] ...) | count, (selection ...)
+//! validity    applied | horizon; both zigzag, in microseconds | lease | flag: pending writes
 //! stamp       applied index | its timestamp | time; both zigzag, in microseconds
 //! selection   id | shape | search | filter | flag [limit]
 //! shape       table view | owner | flag [revision] | flag: rewritten | count, (field ...)
@@ -15,7 +16,7 @@
 //!             3 in | position | values; 4 like | position | pattern; 5 | position | flag: null
 //!
 //! reply       01 | 0 | count, (shard | stamp ...)
-//!                    | count, (id | count, (key bytes | values ...) | rows read ...)
+//!                    | count, (id | count, (key bytes | values ...) | rows read ...) | validity
 //!             01 | 1 too large; 01 | 2 not small | table; 01 | 3 unsupported
 //! ```
 
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use breccia_schema::{put_values, take_values};
 use breccia_types::kv::Direction;
 use breccia_types::reduce::KeyRange;
+use breccia_types::validity::Validity;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{LogIndex, ShardId, TableId, TableView, Timestamp};
 use bytes::Bytes;
@@ -119,7 +121,7 @@ pub fn encode_reply(reply: &Reply) -> Bytes {
     let mut to = Writer::new(&mut out);
     to.put_u8(VERSION);
     match reply {
-        Ok(Selected { stamps, answers }) => {
+        Ok(Selected { stamps, answers, validity }) => {
             to.put_u8(0);
             to.put_many(stamps, |to, (shard, stamp)| {
                 put_shard(to, *shard);
@@ -133,6 +135,7 @@ pub fn encode_reply(reply: &Reply) -> Bytes {
                 });
                 to.put_count(answer.rows_read);
             });
+            validity.put(&mut to);
         }
         Err(Refusal::TooLarge) => to.put_u8(1),
         Err(Refusal::NotSmall(table)) => {
@@ -154,6 +157,7 @@ pub fn decode_reply(bytes: Bytes) -> Result<Reply, DecodeError> {
         0 => Ok(Selected {
             stamps: from.take_many(1, |from| Ok((ShardId::take(from)?, take_stamp(from)?)))?,
             answers: from.take_many(1, take_answer)?,
+            validity: Validity::take(&mut from)?,
         }),
         1 => Err(Refusal::TooLarge),
         2 => Err(Refusal::NotSmall(TableId::new(from.take_number()?))),
@@ -354,11 +358,13 @@ mod tests {
     fn a_reply_has_a_stable_format() {
         let rows = vec![Row { key: "k".into(), values: vec![Value::Int(1), Value::Null] }];
         let answers = vec![Answer { id: 2, rows, rows_read: 4 }];
-        let selected = Selected { stamps: vec![(ShardId::new(3), STAMP)], answers };
+        let (applied, horizon, lease) = (STAMP.applied_at, STAMP.now, std::time::Duration::ZERO);
+        let validity = Validity { applied, horizon, lease, has_pending: true };
+        let selected = Selected { stamps: vec![(ShardId::new(3), STAMP)], answers, validity };
         for (reply, bytes) in [
             (
                 Ok(selected),
-                b"\x01\x00\x01\x03\x09\x0c\x0e\x01\x02\x01\x01k\x02\x02\x02\x00\x04".as_slice(),
+                b"\x01\x00\x01\x03\x09\x0c\x0e\x01\x02\x01\x01k\x02\x02\x02\x00\x04\x0c\x0e\x00\x01".as_slice(),
             ),
             (Err(Refusal::TooLarge), b"\x01\x01"),
             (Err(Refusal::NotSmall(TableId::new(16))), b"\x01\x02\x10"),

@@ -51,6 +51,17 @@ impl Holders {
         self.0.get(&table).and_then(|it| it.rows.get(key)).copied().unwrap_or_default()
     }
 
+    /// Whether a row from `from` on has a pending write, as long as the keys are `within` a range.
+    pub(super) fn has_write(
+        &self,
+        table: TableId,
+        from: &[u8],
+        within: impl Fn(&[u8]) -> bool,
+    ) -> bool {
+        let mut keys = self.keys_within(table, from, None).take_while(|key| within(key));
+        keys.any(|key| self.of_row(table, key).exclude(LockMode::Read))
+    }
+
     fn of_slot(&self, table: TableId, slot: Slot) -> Counts {
         self.0.get(&table).and_then(|it| it.slots.get(&slot)).copied().unwrap_or_default()
     }

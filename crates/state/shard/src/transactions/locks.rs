@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use breccia_types::kv::KvWrite;
+use breccia_types::reduce::KeyRange;
 use breccia_types::{Slot, TableId, Timestamp};
 use bytes::Bytes;
 
@@ -104,6 +105,22 @@ impl LockTable {
         self.holders.of_row(table, key).exclude(LockMode::Read)
     }
 
+    /// Whether a part has a write for a row in a range.
+    #[must_use]
+    pub fn has_pending_writes(&self, table: TableId, keys: &KeyRange) -> bool {
+        let from = keys.from.as_ref().map_or(&keys.prefix, |from| from.max(&keys.prefix));
+        self.holders.has_write(table, from, |key| keys.contains(key))
+    }
+
+    /// Whether a part that was prepared before `until` has a write for these keys in one of these tables.
+    #[must_use]
+    pub fn has_writes_before(&self, until: Timestamp, tables: &[TableId], keys: &KeyRange) -> bool {
+        let mut rows = self.parts().filter(|it| it.prepared_at < until).flat_map(|it| &it.rows);
+        rows.any(|row| {
+            row.write.is_some() && tables.contains(&row.table) && keys.contains(&row.key)
+        })
+    }
+
     /// Returns the mode that a claim has in effect: a merge is exclusive in a table with a feed.
     #[must_use]
     pub fn effective_mode(&self, table: TableId, mode: LockMode) -> LockMode {
@@ -133,7 +150,7 @@ impl LockTable {
     }
 
     /// Returns the decision mark, which increases with every commit across shards that this shard
-    /// decides. It can lag behind the rows: validate a snapshot with [`super::stored_mark`].
+    /// decides.
     #[must_use]
     pub const fn mark(&self) -> u64 {
         self.mark

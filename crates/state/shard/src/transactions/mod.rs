@@ -36,8 +36,8 @@ pub use messages::{
     Attempt, Decide, Decision, Finish, Intent, Participant, PlacedStep, Prepare, Reply, Request,
     Verdict,
 };
+pub use records::count_markers;
 pub(crate) use records::pending_puts;
-pub use records::{count_markers, stored_mark};
 pub(crate) use working::{LockChanges, WorkingLocks};
 
 /// The id of this service in log entries.

@@ -71,14 +71,6 @@ impl Summary {
     }
 }
 
-/// Reads the [decision mark](LockTable::mark) that belongs to the rows of `shard`.
-///
-/// # Errors
-/// Any error from reading the shard.
-pub fn stored_mark(shard: &dyn breccia_store::Reader) -> Result<u64, StoreError> {
-    Ok(Summary::read(shard)?.map_or(0, |summary| summary.mark))
-}
-
 /// Counts up to `max` markers that have not expired at `now`.
 ///
 /// # Errors

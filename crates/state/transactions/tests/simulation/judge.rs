@@ -23,7 +23,7 @@ pub(crate) enum Property {
     Serializability,
     TrueOutcome,
     ExactlyOnce,
-    ConsistentView,
+    Snapshot,
     Restore,
     NothingRemains,
 }
@@ -160,6 +160,27 @@ impl Judge {
         if let Some(moment) = self.commits.iter().map(|commit| commit.at).find(is_wrong) {
             self.fail(Property::Restore, format!("a restore to {moment} is inconsistent"));
         }
+    }
+
+    /// Checks that a snapshot has exactly those of the first `known` commits that precede `until`,
+    /// and that these include the `acknowledged` one.
+    pub(crate) fn check_snapshot(
+        &mut self,
+        values: &Values,
+        (until, known): (Timestamp, usize),
+        acknowledged: Option<Timestamp>,
+    ) {
+        let mut expected = Values::new();
+        let mut commits = self.commits[..known].iter().filter(|commit| commit.at < until);
+        let is_closed = commits.all(|it| execute(&mut expected, &self.orders[it.order].operations));
+        if !is_closed || *values != expected || acknowledged >= Some(until) {
+            self.fail(Property::Snapshot, format!("{values:?} instead of {expected:?} at {until}"));
+        }
+    }
+
+    /// The timestamp of the latest commit that a client knows of.
+    pub(crate) fn acknowledged(&self) -> Option<Timestamp> {
+        self.calls.iter().filter_map(|call| Some(call.report.as_ref()?.as_ref().ok()?.at)).max()
     }
 
     fn commit_of(&self, order: usize) -> Option<&Commit> {

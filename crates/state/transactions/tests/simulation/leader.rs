@@ -1,4 +1,4 @@
-//! A model of a shard's leader: its clock, its gate and its queue for locks.
+//! A model of a shard's leader: its clock, its lease and its queue for locks.
 
 use std::time::Duration;
 
@@ -19,14 +19,28 @@ pub(crate) struct Leader {
     pub(crate) replica: Replica,
     pub(crate) skew: Duration,
     pub(crate) queue: Vec<Message>,
-    pub(crate) gated_until: Duration,
+    /// The time that snapshots have made the clock pass.
+    pub(crate) seen: Timestamp,
+    pub(crate) term: u64,
+    pub(crate) leased_until: Duration,
     pub(crate) down_until: Duration,
+    pub(crate) delays_pins: bool,
 }
 
 impl Leader {
     pub(crate) const fn new(replica: Replica) -> Self {
-        let zero = Duration::ZERO;
-        Self { replica, skew: zero, queue: Vec::new(), gated_until: zero, down_until: zero }
+        let (skew, leased_until, down_until) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
+        let seen = Timestamp::MIN;
+        Self {
+            replica,
+            skew,
+            queue: Vec::new(),
+            seen,
+            term: 0,
+            leased_until,
+            down_until,
+            delays_pins: false,
+        }
     }
 }
 
@@ -40,9 +54,6 @@ impl World {
             let reason = "it has no leader".to_owned();
             return self.respond(&message, Err(RequestError::ShardUnavailable { shard, reason }));
         };
-        if message.commits_across_shards() && self.elapsed < leader.gated_until {
-            return self.transmit(message);
-        }
         let number = message.number;
         let patience = message.deadline.saturating_sub(self.elapsed + MARGIN);
         let parts = leader.replica.locks().read().parts().len();
@@ -113,7 +124,7 @@ impl World {
         let leader = &self.leaders[&message.shard];
         let after = message.request.as_ref().and_then(Request::after);
         let after = after.filter(|_| self.obeys(Rule::TimestampsFollowMessages));
-        let at = self.clock(leader.skew).max(leader.replica.time());
+        let at = self.clock(leader.skew).max(leader.replica.time()).max(leader.seen);
         let at = after.map_or(at, |after| at.max(after.next()));
         if self.overtakes_a_merge(message) {
             self.reached.insert(Situation::MergesFinishedOutOfOrder);

@@ -23,6 +23,7 @@ mod world;
 
 mod safety;
 mod scenarios;
+mod snapshots;
 mod statements;
 mod workload;
 
@@ -66,8 +67,10 @@ fn random_runs_keep_every_guarantee() {
         Situation::AttemptExpired,
         Situation::PrepareWaited,
         Situation::WaitTimedOut,
-        Situation::ViewAccepted,
-        Situation::ViewRejected,
+        Situation::PinsWereSnapshot,
+        Situation::PinsAdvanced,
+        Situation::LaterFinishReplayed,
+        Situation::PinLost,
     ] {
         assert!(reached.contains_key(&situation), "no run reached {situation:?}");
     }

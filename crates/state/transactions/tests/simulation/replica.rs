@@ -7,11 +7,11 @@ use breccia_shard::changes::record::{self, Recorded, Sequence};
 use breccia_shard::kv::KvService;
 use breccia_shard::rules::RulesService;
 use breccia_shard::split::{Child, SealService};
-use breccia_shard::transactions::{Locks, stored_mark};
+use breccia_shard::transactions::Locks;
 use breccia_shard::{Service, Services, ShardMachine};
 use breccia_store::{
-    Bounds, Durability, Engine, MemoryEngine, ShardBatch, ShardEngine, SlotRules, Transaction, key,
-    row,
+    Bounds, Durability, Engine, HeldSnapshot, MemoryEngine, Reader, ShardBatch, ShardEngine,
+    SlotRules, Transaction, key, row,
 };
 use breccia_types::table::TRANSACTIONS_TABLE_ID;
 use breccia_types::{Command, Entry, Outcome, ShardId, TableOptions, Timestamp};
@@ -38,6 +38,11 @@ pub(crate) fn services() -> Services {
     Services::new([kv, Arc::new(RulesService), Arc::new(SealService)])
 }
 
+pub(crate) fn read(state: &dyn Reader, row: Row) -> Option<i64> {
+    let found = Transaction::new(state).get(row.table.to_ref(), row.name());
+    found.unwrap().map(|found| row.table.decode(&found.value))
+}
+
 impl Replica {
     pub(crate) fn open(id: ShardId, flushed: RawRows) -> Self {
         let engine = MemoryEngine::default();
@@ -55,8 +60,13 @@ impl Replica {
         self.machine.locks()
     }
 
-    pub(crate) fn mark(&self) -> u64 {
-        stored_mark(self.rows.as_ref()).unwrap()
+    pub(crate) fn pin(&self) -> Arc<dyn HeldSnapshot> {
+        Arc::clone(&self.rows).held_snapshot(self.time(), &[]).unwrap()
+    }
+
+    /// The entries since the last start.
+    pub(crate) fn log(&self) -> &[Entry] {
+        &self.log
     }
 
     /// The earliest timestamp that the next command can have.
@@ -65,8 +75,7 @@ impl Replica {
     }
 
     pub(crate) fn get(&self, row: Row) -> Option<i64> {
-        let found = Transaction::new(self.rows.as_ref()).get(row.table.to_ref(), row.name());
-        found.unwrap().map(|found| row.table.decode(&found.value))
+        read(self.rows.as_ref(), row)
     }
 
     pub(crate) fn apply(&mut self, command: &Command, at: Timestamp) -> Outcome {

@@ -7,6 +7,9 @@ use breccia_shard::transactions::{Decide, Intent, Reply, Request, Verdict};
 use breccia_types::{Outcome, RequestError, Timestamp};
 
 use crate::judge::Property;
+use crate::rows::{KEYS, Table};
+use crate::run::{Run, SECOND};
+use crate::snapshots::take;
 use crate::workload::chaos;
 use crate::world::{Message, Response, World};
 
@@ -19,7 +22,11 @@ pub(crate) enum Rule {
     FailedGuardsGoHome,
     GetsWaitForPendingWrites,
     TimestampsFollowMessages,
-    ViewsValidateMarks,
+    HorizonsAreCompared,
+    PendingWritesNeedAdvance,
+    AdvanceMovesClock,
+    AdvanceWaitsForParts,
+    LeasesBoundRounds,
 }
 
 impl World {
@@ -110,6 +117,47 @@ fn timestamps_from_independent_clocks_break_restores() {
 }
 
 #[test]
-fn a_view_that_trusts_the_gate_is_inconsistent() {
-    assert_needed(Rule::ViewsValidateMarks, Property::ConsistentView);
+fn states_beyond_the_horizon_of_another_are_no_snapshot() {
+    assert_needed(Rule::HorizonsAreCompared, Property::Snapshot);
+}
+
+#[test]
+fn states_with_pending_writes_are_no_snapshot() {
+    assert_needed(Rule::PendingWritesNeedAdvance, Property::Snapshot);
+}
+
+#[test]
+fn an_advance_that_leaves_the_clock_behind_misses_commits() {
+    assert_needed(Rule::AdvanceMovesClock, Property::Snapshot);
+}
+
+#[test]
+fn an_advance_that_does_not_wait_for_parts_has_half_a_transaction() {
+    assert_needed(Rule::AdvanceWaitsForParts, Property::Snapshot);
+}
+
+#[test]
+fn a_round_that_outlasts_a_lease_misses_the_commits_of_a_successor() {
+    let violated = |removed| {
+        let (mut run, rows) = (Run::new(0), [0, KEYS - 1].map(|key| Table::Totals.row(key)));
+        let [first, last] = rows.map(|row| run.world().shard_of(row));
+        run.node.with(|world| {
+            world.removed = removed;
+            world.leaders.values_mut().for_each(|leader| leader.skew = 9 * SECOND);
+            (world.leader(last).skew, world.leader(last).delays_pins) = (SECOND, true);
+        });
+        let node = run.node.clone();
+        let taking = run.spawn(async move { take(&node).await });
+        run.pass(SECOND / 100);
+        run.world().restart(first, SECOND / 100);
+        run.pass(SECOND / 10);
+        for row in rows {
+            run.join(run.start(vec![row.merge(1)], false)).unwrap();
+        }
+        run.world().leader(last).delays_pins = false;
+        run.join(taking);
+        run.verdict().map(|violation| violation.property)
+    };
+    assert_eq!(violated(Some(Rule::LeasesBoundRounds)), Some(Property::Snapshot));
+    assert_eq!(violated(None), None);
 }

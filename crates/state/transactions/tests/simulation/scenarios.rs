@@ -13,7 +13,7 @@ use crate::judge::{Property, Report};
 use crate::rows::Table::{Accounts, Counts, Flags, Totals};
 use crate::rows::{KEYS, Operation, Table};
 use crate::run::{Run, SECOND, SKEW_MAX, is_idle, parts};
-use crate::workload::take_views;
+use crate::snapshots::take_snapshots;
 use crate::world::{Filter, Message, Situation, World};
 
 const HOME: ShardId = ShardId::new(0);
@@ -100,10 +100,10 @@ fn a_resolver_that_races_a_paused_coordinator_leads_to_one_outcome() {
 
 /// citus#7366
 #[test]
-fn contended_transfers_all_commit_through_gates_and_splits_and_views_keep_the_sum() {
+fn contended_transfers_all_commit_through_splits_and_snapshots_keep_the_sum() {
     for seed in 0..3 {
         let mut run = Run::new(seed);
-        let views = run.spawn(take_views(run.node.clone()));
+        let snapshots = run.spawn(take_snapshots(run.node.clone()));
         let transfer = |client: usize| {
             let to = client + 1 + client / 5 % 4;
             run.start(vec![Totals.row(client % 5).merge(-1), Totals.row(to % 5).merge(1)], false)
@@ -117,9 +117,9 @@ fn contended_transfers_all_commit_through_gates_and_splits_and_views_keep_the_su
         for call in calls {
             run.join(call).unwrap();
         }
-        drop(views);
+        drop(snapshots);
         assert!(has_reached(&run, Situation::PrepareWaited));
-        assert!(has_reached(&run, Situation::ViewAccepted));
+        assert!(has_reached(&run, Situation::PinsAdvanced));
         assert!(!has_reached(&run, Situation::WaitTimedOut), "a deadlock ends in a timeout");
         run.verify();
     }

@@ -1,28 +1,27 @@
-//! Random clients, consistent views and faults.
+//! Random clients and faults.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
 use breccia_shard::kv;
-use breccia_transactions::{Cluster, finish, settle};
+use breccia_transactions::Cluster;
 use breccia_types::transaction::Step;
 use breccia_types::{Command, RequestError};
 use futures::future::{Either, join, join_all, select};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::judge::{Property, Report, Values};
+use crate::judge::{Property, Report};
 use crate::node::Node;
 use crate::rows::{KEYS, Operation, Row, Table, UNBALANCED};
 use crate::run::{Run, SECOND, SKEW_MAX};
 use crate::safety::Rule;
+use crate::snapshots::take_snapshots;
 use crate::statements::random_statement;
-use crate::world::{NODES, Situation, World};
+use crate::world::{NODES, World};
 
 const CLIENTS: usize = 6;
 const ORDERS_PER_CLIENT: usize = 8;
-const GATE_LEASE: Duration = Duration::from_millis(100);
 
 /// Runs random clients under all faults, until each has made its orders.
 pub(crate) fn chaos(seed: u64, removed: Option<Rule>) -> Run {
@@ -35,7 +34,7 @@ pub(crate) fn chaos_in(mut run: Run, removed: Option<Rule>) -> Run {
         world.fault_rate = [0.005, 0.03, 0.12][world.random.random_range(0..3)];
     });
     let _faults = run.spawn(inject_faults(run.node.clone()));
-    let _views = run.spawn(take_views(run.node.clone()));
+    let _snapshots = run.spawn(take_snapshots(run.node.clone()));
     let clients = (0..CLIENTS).map(|_| {
         Client { node: run.node.clone(), random: StdRng::seed_from_u64(run.node.random()) }.run()
     });
@@ -159,7 +158,7 @@ impl Client {
 }
 
 /// Waits until some messages have arrived, so that rare actions meet transactions under way.
-async fn wait_for_traffic(node: &Node, steps_max: usize) {
+pub(crate) async fn wait_for_traffic(node: &Node, steps_max: usize) {
     let goal = node.with(|world| world.steps + world.random.random_range(1..steps_max));
     while node.with(|world| world.steps < goal) {
         node.sleep(node.with(|world| world.up_to(30))).await;
@@ -183,63 +182,4 @@ async fn inject_faults(node: Node) {
             }
         });
     }
-}
-
-pub(crate) async fn take_views(node: Node) {
-    loop {
-        wait_for_traffic(&node, 100).await;
-        set_gates(&node, GATE_LEASE);
-        let view = take_view(&node).await;
-        set_gates(&node, Duration::ZERO);
-        let mut world = node.world();
-        let Some(mut values) = view else {
-            world.reached.insert(Situation::ViewRejected);
-            continue;
-        };
-        world.reached.insert(Situation::ViewAccepted);
-        values.retain(|row, _| match row.table {
-            Table::Accounts => true,
-            Table::Flags => false,
-            Table::Totals | Table::Counts | Table::Stock => row.key != UNBALANCED,
-        });
-        if values.values().sum::<i64>() != 0 {
-            world.judge.fail(Property::ConsistentView, format!("{values:?} is unbalanced"));
-        }
-    }
-}
-
-/// Under faults, many gates fail to close: the validation alone must make a view safe.
-fn set_gates(node: &Node, lease: Duration) {
-    let world = &mut *node.world();
-    for leader in world.leaders.values_mut() {
-        if world.fault_rate == 0.0 || world.random.random_bool(0.7) {
-            leader.gated_until = world.elapsed + lease;
-        }
-    }
-}
-
-/// Reads the shards at different times. Returns `None` if the view must be repeated.
-async fn take_view(node: &Node) -> Option<Values> {
-    let placement = node.placement();
-    let deadline = node.elapsed() + SECOND;
-    let mut marks = BTreeMap::new();
-    for (shard, _) in placement.shards() {
-        let locks = node.world().leaders.get(&shard)?.replica.locks().clone();
-        marks.insert(shard, locks.read().mark());
-        let open: Vec<_> = locks.read().open_decisions().cloned().collect();
-        let finished = join_all(open.iter().map(|it| finish(node, it, deadline))).await;
-        finished.into_iter().collect::<Result<(), _>>().ok()?;
-        settle(node, open.iter().map(|it| it.attempt).collect(), deadline).await.ok()?;
-    }
-    let mut values = Values::new();
-    for shard in marks.keys() {
-        node.sleep(node.with(World::latency)).await;
-        let world = node.world();
-        let replica = &world.leaders.get(shard)?.replica;
-        values.extend(Row::all().filter_map(|row| Some((row, replica.get(row)?))));
-    }
-    let world = node.world();
-    let mark_of = |shard| world.leaders.get(shard).map(|leader| leader.replica.mark());
-    let is_valid = marks.iter().all(|(shard, mark)| mark_of(shard) == Some(*mark));
-    (is_valid || !world.obeys(Rule::ViewsValidateMarks)).then_some(values)
 }

@@ -53,8 +53,10 @@ pub(crate) enum Situation {
     AttemptExpired,
     PrepareWaited,
     WaitTimedOut,
-    ViewAccepted,
-    ViewRejected,
+    PinsWereSnapshot,
+    PinsAdvanced,
+    LaterFinishReplayed,
+    PinLost,
 }
 
 pub(crate) struct NodeState {
@@ -283,14 +285,19 @@ impl World {
         }
     }
 
-    /// Replaces a leader, which loses its queue and its gate.
+    /// Replaces a leader, which loses its queue and its pins. Without downtime, this is a transfer,
+    /// which passes the clock on. Otherwise the successor has another clock, and waits for the lease.
     pub(crate) fn restart(&mut self, shard: ShardId, downtime: Duration) {
         let batch_entries = self.random.random_range(2..20);
         let back_at = self.elapsed + downtime;
         let leader = self.leader(shard);
         leader.replica.restart(batch_entries);
-        leader.down_until = back_at;
-        leader.gated_until = Duration::ZERO;
+        leader.term += 1;
+        leader.down_until = back_at.max(leader.down_until);
+        if !downtime.is_zero() {
+            (leader.skew, leader.seen) = (Duration::ZERO, Timestamp::MIN);
+            leader.down_until = back_at.max(leader.leased_until);
+        }
         for message in std::mem::take(&mut leader.queue) {
             self.respond(&message, Err(RequestError::OutcomeUnknown { shard }));
         }
@@ -301,8 +308,8 @@ impl World {
         let parent = self.shard_of(row);
         let at = row.slot().get();
         let Ok(next) = self.placement.after_split(parent, at) else { return };
-        let Leader { mut replica, queue, .. } = self.leaders.remove(&parent).unwrap();
-        replica.apply(&split::seal(at), replica.time()).unwrap();
+        let Leader { mut replica, queue, seen, .. } = self.leaders.remove(&parent).unwrap();
+        replica.apply(&split::seal(at), replica.time().max(seen)).unwrap();
         for id in next.successors(parent) {
             let slots = next.slot_range(id).unwrap();
             let child = Child { parent, is_lower: *slots.start() < at, slots };

@@ -34,7 +34,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the value that a raw key has in the shard once a change is applied to it.
-    pub(super) fn get_with_pending(
+    pub(crate) fn get_with_pending(
         &self,
         raw: &[u8],
         pending: Option<&Pending>,

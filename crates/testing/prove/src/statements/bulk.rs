@@ -25,7 +25,7 @@ const FAILED_PASSES: Check = "failed passes with an exact count";
 pub(super) const UPDATES: Check = "atomic updates of several rows";
 const GUARDED_UPDATES: Check = "atomic updates of guarded rows";
 const FAILED_UPDATES: Check = "atomic updates that failed on one row";
-pub(super) const QUERIES: Check = "consistent queries that saw only whole updates";
+pub(super) const QUERIES: Check = "queries that saw only whole updates";
 pub(super) const CHECKS: [Check; 7] =
     [PASSES, COMPUTED_PASSES, FAILED_PASSES, UPDATES, GUARDED_UPDATES, FAILED_UPDATES, QUERIES];
 
@@ -160,7 +160,7 @@ impl Bulk {
 
     async fn read_group(&self) -> Result<Vec<Value>> {
         let query = self.shared.client.sql(format!("select n from bulk where id < {GROUP_ROWS}"));
-        Ok(query.consistent().deadline(DEADLINE).rows::<Value>().try_collect().await?)
+        Ok(query.deadline(DEADLINE).rows::<Value>().try_collect().await?)
     }
 }
 

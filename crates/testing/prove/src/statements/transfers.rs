@@ -196,7 +196,7 @@ impl Transfers {
     }
 
     async fn read(&self) -> Result<Snapshot> {
-        let query = self.shared.client.sql(AUDIT).consistent().deadline(DEADLINE);
+        let query = self.shared.client.sql(AUDIT).deadline(DEADLINE);
         let rows: Vec<Value> = query.rows::<Value>().try_collect().await?;
         let mut snapshot = Snapshot::default();
         for row in &rows {

@@ -90,7 +90,7 @@ impl Handles {
     }
 
     async fn repeated_values(&self) -> Result<Vec<Value>> {
-        let query = self.shared.client.sql(REPEATED).consistent().deadline(DEADLINE);
+        let query = self.shared.client.sql(REPEATED).deadline(DEADLINE);
         Ok(query.rows::<Value>().try_collect().await?)
     }
 }

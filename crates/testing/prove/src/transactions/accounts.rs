@@ -134,7 +134,7 @@ pub(super) async fn set_feeds(shared: &Shared, retention: Option<Duration>) -> R
     Ok(())
 }
 
-/// Checks the sums in consistent queries, until the run ends.
+/// Checks the sums in queries, until the run ends.
 pub(super) async fn run_queries(shared: Arc<Shared>, mut random: StdRng) -> Result<()> {
     let sql = format!(
         "select balances, fees, counted from \
@@ -147,13 +147,13 @@ pub(super) async fn run_queries(shared: Arc<Shared>, mut random: StdRng) -> Resu
             continue;
         }
         let acknowledged = shared.ledger.acknowledged();
-        let rows = shared.client.sql(&sql).consistent().deadline(DEADLINE).rows::<Value>();
+        let rows = shared.client.sql(&sql).deadline(DEADLINE).rows::<Value>();
         match rows.try_collect::<Vec<_>>().await {
             Ok(rows) => {
-                let row = rows.first().context("a consistent query returned no row")?;
+                let row = rows.first().context("a query returned no row")?;
                 let sums =
                     Sums { balances: integer(row, "balances")?, fees: integer(row, "fees")? };
-                shared.ledger.check(sums, acknowledged).context("in a consistent query")?;
+                shared.ledger.check(sums, acknowledged).context("in a query")?;
                 ensure!(integer(row, "counted")? == sums.fees, "a transfer is torn: {row}");
                 shared.ledger.add(Tally::Queries, 1);
             }

@@ -68,7 +68,7 @@ impl Tally {
     const fn label(self) -> &'static str {
         match self {
             Self::Transfers => "transfers committed",
-            Self::Queries => "sums in consistent queries",
+            Self::Queries => "sums in queries",
             Self::Backups => "sums in restored clusters, with no lock left",
             Self::TableRestores => "sums in restored tables",
             Self::Moments => "sums in restores to a moment",

@@ -1,7 +1,9 @@
 //! The gRPC service `KeyValue`.
 
 use breccia_api::v1::key_value_server::KeyValue;
-use breccia_api::{EXACT_METADATA, ORDER_METADATA, PART_METADATA, TABLE_ID_METADATA, v1};
+use breccia_api::{
+    EXACT_METADATA, ORDER_METADATA, PART_METADATA, SNAPSHOT_METADATA, TABLE_ID_METADATA, v1,
+};
 use breccia_node::Named;
 use breccia_node::handles::ScansHandle;
 use breccia_shard::RowFormats;
@@ -151,9 +153,13 @@ async fn scan(
     let formats = row_formats(&app, &table, request.metadata()).await?;
     let part = scan_part(request.metadata(), &request.get_ref().cursor)?;
     let share = share(request.metadata())?;
+    let takes_snapshot = takes_snapshot(request.metadata())?;
     let scan = wire::scan(request.into_inner())?;
     let scanner = Scanner::new(app.node.clone(), ScansHandle::scan_slots, table, scan, bounds);
-    Ok(messages_of(scanner.with_formats(formats).in_part(part).in_share(share), wire::scan_pages))
+    Ok(messages_of(
+        scanner.with_formats(formats).in_part(part).in_share(share).at_snapshot(takes_snapshot),
+        wire::scan_pages,
+    ))
 }
 
 async fn scan_versions(
@@ -165,11 +171,12 @@ async fn scan_versions(
     let formats = row_formats(&app, &table, request.metadata()).await?;
     let part = scan_part(request.metadata(), &request.get_ref().cursor)?;
     let share = share(request.metadata())?;
+    let takes_snapshot = takes_snapshot(request.metadata())?;
     let scan = wire::version_scan(request.into_inner())?;
     let scanner =
         Scanner::new(app.node.clone(), ScansHandle::scan_versions_slots, table, scan, bounds);
     Ok(messages_of(
-        scanner.with_formats(formats).in_part(part).in_share(share),
+        scanner.with_formats(formats).in_part(part).in_share(share).at_snapshot(takes_snapshot),
         wire::version_pages,
     ))
 }
@@ -180,6 +187,15 @@ fn scan_part(metadata: &MetadataMap, cursor: &[u8]) -> Result<Option<ScanPart>> 
         Some(value) if value != "none" => Err(wire::invalid(ORDER_METADATA, "it must be `none`")),
         Some(_) if cursor.is_empty() => Ok(None),
         _ => Ok(Some(ScanPart::of_cursor(cursor).0)),
+    }
+}
+
+fn takes_snapshot(metadata: &MetadataMap) -> Result<bool> {
+    match metadata.get(SNAPSHOT_METADATA) {
+        Some(value) if value != "true" => {
+            Err(wire::invalid(SNAPSHOT_METADATA, "it must be `true`"))
+        }
+        value => Ok(value.is_some()),
     }
 }
 

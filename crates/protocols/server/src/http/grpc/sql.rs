@@ -60,10 +60,9 @@ async fn query(
     app: App,
     request: Request<impl Into<v1::ParameterizedQueryRequest>>,
 ) -> Result<Messages<v1::QueryResponse>, CallRejection> {
-    // `methods!` admits other reads, but rejects the consistency that only queries support.
     app.node.access().check_right(Right::Read)?;
     let asked = request.metadata().get(consistency::HEADER).map(|value| value.as_bytes());
-    let (app, is_consistent) = app.querying(asked)?;
+    let app = app.reading(asked)?;
     let deadline = Deadline::of(request.extensions());
     let account = RequestMemory::account_of(request.extensions(), &app);
     let v1::ParameterizedQueryRequest { query, parameters } = request.into_inner().into();
@@ -78,7 +77,6 @@ async fn query(
         options: QueryOptions {
             skips_unfit_rows: request.skip_unfit_rows,
             allows_partial: request.allow_partial,
-            is_consistent,
             ..QueryOptions::default()
         },
         deadline,

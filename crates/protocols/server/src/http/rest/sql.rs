@@ -77,7 +77,7 @@ pub(super) async fn query(
     JsonBody(body): JsonBody<QueryBody>,
 ) -> Result<Response, Problem> {
     let consistency = headers.get(consistency::HEADER).map(HeaderValue::as_bytes);
-    let (app, is_consistent) = app.of(&extensions).querying(consistency)?;
+    let app = app.of(&extensions).reading(consistency)?;
     let csv = if body.csv == CsvParam::Spreadsheet { Format::Spreadsheet } else { Format::Csv };
     let formats = [(NDJSON, Format::Ndjson), (CSV, csv), (ARROW, Format::Arrow)];
     let chosen = formats.into_iter().find(|(media_type, _)| accepts(&headers, media_type));
@@ -89,7 +89,6 @@ pub(super) async fn query(
         options: QueryOptions {
             skips_unfit_rows: body.skip_unfit_rows,
             allows_partial: body.allow_partial,
-            is_consistent,
             ..QueryOptions::default()
         },
         deadline: Deadline::of(&extensions),

@@ -42,7 +42,7 @@ pub(crate) async fn step(client: &Client, table: &Table, step: u64) -> Result<u6
         ensure!(table.get(&key).await?.is_some(), "{key} is missing");
     }
     if step.is_multiple_of(QUERY_EVERY) {
-        let query = client.sql("select count(*) from prices").consistent();
+        let query = client.sql("select count(*) from prices");
         query.rows::<Value>().try_collect::<Vec<_>>().await?;
     }
     Ok(5)

@@ -1,11 +1,15 @@
-//! The consistency level `snapshot` over REST and gRPC, and in the Rust client.
+//! Queries and reductions see whole transactions over REST and gRPC, and in the Rust client.
+
+use std::sync::Arc;
 
 use breccia_api::v1::parameterized_sql_client::ParameterizedSqlClient;
 use breccia_api::v1::query_response::Event;
 use breccia_api::v1::sql_client::SqlClient;
 use breccia_api::{CONSISTENCY_METADATA, v1};
 use breccia_client::Client;
+use breccia_shard::reduce::Count;
 use breccia_testkit::phases::{Phased, keys_apart, transfer};
+use breccia_types::reduce::Scope;
 use futures::TryStreamExt;
 use serde_json::{Value, json};
 use tonic::{Request, Response, Streaming};
@@ -32,12 +36,12 @@ async fn only_row(mut response: Response<Streaming<v1::QueryResponse>>) -> Value
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn queries_honor_snapshot_and_other_reads_reject_it() {
+async fn reads_wait_for_a_half_applied_transaction_with_or_without_the_name_snapshot() {
     let server = Running::start().await;
     server.create("t", "plain").await;
-    server.node.transactions().pause_resolver(true);
     let table = server.node.table("t").await.expect("a table");
     let tables = [table.clone(), table];
+    // The resolver finishes such a transaction after a second.
     let apply_half = async |prefix| {
         let keys = keys_apart(&server.node, &tables[0], prefix);
         Phased::prepare(&server.node, transfer(&tables, &keys, 1)).await.decide().await;
@@ -47,7 +51,7 @@ async fn queries_honor_snapshot_and_other_reads_reject_it() {
     };
 
     apply_half("a").await;
-    assert_eq!(server.post("/v1/sql", &json!({ "sql": COUNT })).await.ok()["rows"][0]["n"], 1);
+    assert_eq!(server.post("/v1/sql", &json!({ "sql": COUNT })).await.ok()["rows"][0]["n"], 2);
     assert_eq!(post(json!({ "sql": COUNT })).await.ok()["rows"][0]["n"], 2);
 
     apply_half("b").await;
@@ -65,14 +69,18 @@ async fn queries_honor_snapshot_and_other_reads_reject_it() {
     let rows = client.sql(COUNT).consistent().rows::<Value>().try_collect::<Vec<_>>().await;
     assert_eq!(rows.expect("runs"), [json!({ "n": 8 })]);
 
-    let lookup = post(json!({ "sql": "select _key from t where _key = 'a0'" })).await;
-    assert_eq!(lookup.ok()["rows"], json!([{ "_key": "a0" }]));
+    apply_half("e").await;
+    let (counted, _) = server
+        .node
+        .reduce_with(&tables[0], &Count, &Scope::default(), &Arc::default())
+        .await
+        .expect("counts");
+    assert_eq!(counted, Some(10));
+
+    apply_half("f").await;
+    let join =
+        "select count(*) as n from t a join t b on b._key = a._key || '' where a._key >= 'f'";
+    assert_eq!(post(json!({ "sql": join })).await.ok()["rows"][0]["n"], 2);
     let plan = post(json!({ "sql": "explain select _key from t where _key = 'a0'" })).await;
-    assert!(plan.text().contains("Executor: analytical"), "{}", plan.text());
-    let partial = post(json!({ "sql": COUNT, "allow_partial": true })).await;
-    assert!(partial.problem(400, "invalid-argument").contains("partial result"));
-    for path in ["/v1/tables/t/rows", "/v1/tables/t/rows/a0"] {
-        let response = server.send("GET", path, &[SNAPSHOT], b"").await;
-        assert!(response.problem(400, "invalid-argument").contains("only SQL"), "{path}");
-    }
+    assert!(plan.text().contains("Executor: rows"), "{}", plan.text());
 }

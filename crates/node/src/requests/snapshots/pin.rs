@@ -1,0 +1,149 @@
+//! The state that a leader holds of one shard for a snapshot.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_router::{Consistency, LocalError};
+use breccia_shard::replay;
+use breccia_store::HeldSnapshot;
+use breccia_types::reduce::KeyRange;
+use breccia_types::validity::Validity;
+use breccia_types::{RequestError, TableId, Timestamp};
+use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout};
+
+use super::wire::LockTimeout;
+use crate::requests::local::{LocalExecutor, malformed};
+use crate::storage::local::LocalShard;
+use crate::storage::tails::Tail;
+
+/// How often a reader that waits for a transaction checks that this replica is still the leader.
+const LEADERSHIP_POLL: Duration = Duration::from_millis(50);
+
+/// The reason why a shard cannot be read yet.
+pub(crate) const IN_DOUBT: &str = "it has rows of a transaction whose outcome is not known yet";
+
+/// The rows that a reader needs, and how long it waits for a transaction that has locked one.
+pub(crate) struct Wanted {
+    pub(crate) ranges: Vec<(TableId, KeyRange)>,
+    pub(crate) lock_timeout: LockTimeout,
+}
+
+/// A state of a replica, which can be advanced until it is first read.
+pub(crate) struct Pin {
+    pub(crate) shard: LocalShard,
+    wanted: Wanted,
+    /// The term in which this replica was the leader, unless the read is stale.
+    term: Option<u64>,
+    state: Mutex<State>,
+}
+
+#[derive(Clone)]
+struct State {
+    snapshot: Arc<dyn HeldSnapshot>,
+    tail: Option<Arc<Tail>>,
+    is_advanced: bool,
+}
+
+impl Pin {
+    /// Pins the present state of a replica that has passed its read barrier, for reading some
+    /// ranges.
+    pub(crate) fn new(
+        local: &LocalExecutor,
+        shard: LocalShard,
+        wanted: Wanted,
+    ) -> Result<(Self, Validity), LocalError> {
+        let ranges = &wanted.ranges;
+        let (term, tail) = (shard.group.leads_in(), Some(shard.data.tails.open()));
+        let validity = local.validity_of(&shard, |locks| {
+            ranges.iter().any(|(table, keys)| locks.has_pending_writes(*table, keys))
+        });
+        let mut tables = Vec::from_iter(ranges.iter().map(|(table, _)| *table));
+        tables.dedup();
+        let snapshot = shard.data.engine().held_snapshot(local.clock.now(), &tables);
+        let snapshot = snapshot.ok_or_else(|| malformed("the engine cannot hold snapshots"))?;
+        let applied = shard.data.written_until();
+        let state = Mutex::new(State { snapshot, tail, is_advanced: false });
+        Ok((Self { shard, wanted, term, state }, Validity { applied, ..validity }))
+    }
+
+    /// Returns the state, which no longer changes.
+    pub(crate) fn read(&self) -> Arc<dyn HeldSnapshot> {
+        let mut state = self.state.lock();
+        state.tail = None;
+        Arc::clone(&state.snapshot)
+    }
+
+    /// Gives the state exactly the commits before `until`, which must follow all that it has. A
+    /// second call only confirms that the shard has had no other leader. Returns `None` if it has,
+    /// if it was split, or if too much was written meanwhile.
+    pub(crate) async fn advance(
+        &self,
+        local: &LocalExecutor,
+        until: Timestamp,
+        consistency: Consistency,
+    ) -> Result<Option<Validity>, LocalError> {
+        let State { snapshot, tail, is_advanced } = self.state.lock().clone();
+        local.clock.advance_past(until);
+        let validity = local.validity_of(&self.shard, |_| false);
+        let has_passed = local.readable(self.shard.id(), consistency).await.is_ok();
+        if !has_passed || is_advanced {
+            return Ok((has_passed && self.shard.is_led_in(self.term)).then_some(validity));
+        }
+        let has_all = self.shard.group.drain().await.is_ok()
+            && self.shard.await_parts(&self.wanted, until, self.term).await?;
+        let Some(batches) = tail.and_then(|tail| tail.entries()).filter(|_| has_all) else {
+            return Ok(None);
+        };
+        let (base, services) = ((self.shard.id(), snapshot), local.services.clone());
+        let permit = local.read_limits.enter_log().await;
+        let advancing = spawn_blocking(move || {
+            let _permit = permit;
+            replay::advance(base, &services, batches.iter().flat_map(|it| it.iter()), until)
+        });
+        // Only reads of the replica itself may take it out of service.
+        let failed = |reason| RequestError::Storage { reason };
+        let snapshot = advancing.await.map_err(malformed)?.map_err(|it| failed(it.to_string()))?;
+        *self.state.lock() = State { snapshot, tail: None, is_advanced: true };
+        Ok(Some(validity))
+    }
+}
+
+impl LocalShard {
+    /// Waits for the finish of each part that was prepared before `until`, and writes to one of the
+    /// ranges. Returns whether the term has lasted.
+    pub(crate) async fn await_parts(
+        &self,
+        Wanted { ranges, lock_timeout }: &Wanted,
+        until: Timestamp,
+        term: Option<u64>,
+    ) -> Result<bool, RequestError> {
+        let is_pending = |(table, keys): &(TableId, KeyRange)| {
+            let locks = self.data.locks().read();
+            locks.has_pending_writes(*table, keys)
+                && locks.has_writes_before(until, &[*table], keys)
+        };
+        let (began, mut is_counted) = (Instant::now(), false);
+        loop {
+            let mut changed = pin!(self.data.tails.locks_changed.notified());
+            changed.as_mut().enable();
+            let (must_wait, is_current) = (ranges.iter().any(is_pending), self.is_led_in(term));
+            if !must_wait || !is_current {
+                return Ok(is_current);
+            }
+            if lock_timeout.is_some_and(|limit| began.elapsed() > limit) {
+                return Err(RequestError::LockTimeout { shard: self.id() });
+            }
+            if !std::mem::replace(&mut is_counted, true) {
+                self.data.waits.count_wait();
+            }
+            let _ = timeout(LEADERSHIP_POLL, changed).await;
+        }
+    }
+
+    fn is_led_in(&self, term: Option<u64>) -> bool {
+        term.is_some() && self.group.leads_in() == term && !self.data.is_sealed()
+    }
+}
