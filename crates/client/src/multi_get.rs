@@ -1,6 +1,4 @@
-//! Multi-gets, which group their keys by leader and send the groups concurrently.
-
-use std::collections::HashMap;
+//! Multi-gets. One node reads all keys of a message, so that their rows are of one snapshot.
 
 use breccia_api::{TABLE_ID_METADATA, v1};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
@@ -13,7 +11,6 @@ use tonic::Response;
 use crate::error::Error;
 use crate::request::{Caller, Operation, ReadOperation};
 use crate::row::Row;
-use crate::topology::Address;
 
 /// The maximum number of keys in one message.
 const PART_KEYS_MAX: usize = 10_000;
@@ -36,18 +33,10 @@ impl Operation for MultiGet {
         if self.keys.len() > MULTI_GET_KEYS_MAX {
             return Err(Error::refused(&RequestError::TooManyKeys { keys: self.keys.len() }));
         }
-        let topology = caller.cluster.topology();
-        let mut answer = vec![None; self.keys.len()];
-        let parts = split(self.keys, |slot| topology.leader_of(slot));
+        let parts = split(self.keys);
         let responses = read_from_one_table(&parts, &caller, &self.table).await?;
-        for (part, response) in parts.into_iter().zip(responses) {
-            for (at, found) in part.positions.into_iter().zip(response.entries) {
-                if let Some(entry) = answer.get_mut(at) {
-                    *entry = found.row.map(Row::from);
-                }
-            }
-        }
-        Ok(answer)
+        let entries = responses.into_iter().flat_map(|response| response.entries);
+        Ok(entries.map(|found| found.row.map(Row::from)).collect())
     }
 }
 
@@ -81,20 +70,17 @@ struct PartResponse {
 struct Part {
     /// The slot of the first key.
     slot: Slot,
-    /// The positions of the keys in the request.
-    positions: Vec<usize>,
     keys: Vec<Bytes>,
     bytes: usize,
 }
 
 impl Part {
     const fn new(slot: Slot) -> Self {
-        Self { slot, positions: Vec::new(), keys: Vec::new(), bytes: 0 }
+        Self { slot, keys: Vec::new(), bytes: 0 }
     }
 
-    fn push(&mut self, position: usize, key: Bytes) {
+    fn push(&mut self, key: Bytes) {
         self.bytes += key.len();
-        self.positions.push(position);
         self.keys.push(key);
     }
 
@@ -111,31 +97,23 @@ impl Part {
             Ok(Response::new(PartResponse { entries: response.into_inner().entries, table_id }))
         });
         let response = reading.await?;
-        if response.entries.len() != self.positions.len() {
+        if response.entries.len() != self.keys.len() {
             return Err(Error::Unreadable { what: "a multi-get with the wrong number of rows" });
         }
         Ok(response)
     }
 }
 
-/// Groups keys into messages by the leader of their slot. Keys without a known leader form one
-/// group.
-fn split<'a>(
-    keys: Vec<(Slot, Bytes)>,
-    leader_of: impl Fn(Slot) -> Option<&'a Address>,
-) -> Vec<Part> {
-    let mut full = Vec::new();
-    let mut open: HashMap<Option<&Address>, Part> = HashMap::new();
-    for (position, (slot, key)) in keys.into_iter().enumerate() {
-        let leader = leader_of(slot);
-        let part = open.entry(leader).or_insert_with(|| Part::new(slot));
-        part.push(position, key);
-        if part.is_full() {
-            full.extend(open.remove(&leader));
+/// Divides keys into messages.
+fn split(keys: Vec<(Slot, Bytes)>) -> Vec<Part> {
+    let mut parts: Vec<Part> = Vec::new();
+    for (slot, key) in keys {
+        match parts.last_mut().filter(|part| !part.is_full()) {
+            Some(part) => part.push(key),
+            None => parts.push_mut(Part::new(slot)).push(key),
         }
     }
-    full.extend(open.into_values());
-    full
+    parts
 }
 
 #[cfg(test)]
@@ -147,23 +125,11 @@ mod tests {
     }
 
     #[test]
-    fn keys_go_to_who_leads_them_and_know_where_they_stood() {
-        let leaders: [Address; 2] = ["a:1".into(), "b:1".into()];
-        let keys = [0, 100, 1, 200, 101].map(|raw| (slot(raw), Bytes::from(raw.to_string())));
-        let mut parts = split(keys.to_vec(), |slot| leaders.get(usize::from(slot.get() / 100)));
-        parts.sort_by_key(|part| part.slot.get());
-        let positions: Vec<_> = parts.iter().map(|part| part.positions.clone()).collect();
-        assert_eq!(positions, [vec![0, 2], vec![1, 4], vec![3]]);
-        assert_eq!(parts[1].keys, [&b"100"[..], b"101"]);
-    }
-
-    #[test]
     fn a_message_ends_before_it_has_too_many_keys_or_bytes() {
         let count = |keys: Vec<Bytes>| {
             let keys = keys.into_iter().map(|key| (slot(0), key)).collect();
-            let parts = split(keys, |_| None);
-            let positions: usize = parts.iter().map(|part| part.positions.len()).sum();
-            (parts.len(), positions)
+            let parts = split(keys);
+            (parts.len(), parts.iter().map(|part| part.keys.len()).sum::<usize>())
         };
         assert_eq!(count(vec![Bytes::new(); PART_KEYS_MAX * 2 + 1]), (3, PART_KEYS_MAX * 2 + 1));
         let long = Bytes::from(vec![0; PART_BYTES_MAX / 2]);

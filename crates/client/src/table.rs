@@ -71,10 +71,9 @@ impl Table {
         self.request(Get { slot, message })
     }
 
-    /// Reads up to 100,000 rows, and up to 64 MiB from each node. Keys with the same leader are
-    /// read together, and different leaders are queried concurrently. Returns one entry per key, in
-    /// the order of the keys. Each read is linearizable by default, but the rows are not read from
-    /// a single snapshot. If the table is replaced meanwhile, all rows come from the same load.
+    /// Reads up to 100,000 rows. Returns one entry per key, in the order of the keys. Each 10,000
+    /// keys, or 8 MiB of them, are read from one snapshot, and their rows may total 64 MiB. If the
+    /// table is replaced meanwhile, all rows come from the same load.
     ///
     /// ```no_run
     /// # async fn example(table: breccia_client::Table) -> Result<(), breccia_client::Error> {

@@ -147,6 +147,22 @@ enum ExportFormat {
 }
 
 /// Writes a table.
+impl ExportArgs {
+    /// Explains the failure of a later page. The node has accepted the same arguments for the first
+    /// one, so another attempt can succeed.
+    fn interrupted(&self, failure: Failure) -> Failure {
+        if self.live || !matches!(failure.exit(), Exit::Fix | Exit::Retry) {
+            return failure;
+        }
+        let message = format!(
+            "lost the snapshot of {:?} ({failure}): export it again; with --live, an export \
+             outlasts the loss of a node",
+            self.table
+        );
+        Failure::new(Exit::Retry, message)
+    }
+}
+
 pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     let range = Range { prefix: args.selection.prefix()?, ..Range::default() };
     let server = args.server.connect().await?;
@@ -182,11 +198,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
         anyhow::Ok((writer, progress::spinner(&format!("exporting {}", args.table))))
     };
     let progress = |rows, what| format!("exporting {}: {rows} {what}", args.table);
-    // The node has accepted the same arguments for the first page.
-    let lost = |failure: Failure| match failure.exit() {
-        Exit::Fix if !args.live => Failure::new(Exit::Retry, format!("{failure}, or use --live")),
-        _ => failure,
-    };
+    let lost = |failure| args.interrupted(failure);
     let (writer, bar) = match args.selection.versions(options) {
         Versions::Latest => {
             let open = |prefix: &[u8]| scan(prefix).pages();

@@ -3,6 +3,7 @@
 mod collector;
 mod execute;
 mod filter;
+mod pending;
 mod wire;
 
 use std::cmp::Ordering;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 
 pub use self::execute::{Snapshot, execute};
 pub use self::filter::Filter;
+pub use self::pending::Pending;
 pub use self::wire::{decode_reply, encode_reply};
 use crate::{Choice, Field};
 

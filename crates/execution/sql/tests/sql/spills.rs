@@ -73,7 +73,8 @@ async fn an_aggregation_with_too_many_groups_for_one_response_is_read_in_pages()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_groups_of_all_shards_are_merged_in_files_if_they_do_not_fit_in_memory() {
     let (node, data) = on_disk(2).await;
-    let name = |n: usize| (n % 1_000 > 0).then(|| format!("{:05}", n % 50_000).repeat(100));
+    let name =
+        |n: usize| (!n.is_multiple_of(1_000)).then(|| format!("{:05}", n % 50_000).repeat(100));
     let row = |n: usize| json!({ "name": name(n), "n": n });
     loaded(&node, "t", "name:text n:integer", (0..60_000).map(row)).await;
     let query = "select count(*), count(name), sum(rows), max(rows), sum(total) \

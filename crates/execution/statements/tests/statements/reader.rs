@@ -12,6 +12,7 @@ use breccia_postgres_values::Value;
 use breccia_sql::postgres::user_table;
 use breccia_statements::open_reader;
 use breccia_testkit::cluster::{SHARDS, split_all};
+use breccia_testkit::phases::{Phased, keys_apart, transfer};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::access::Grant;
 use breccia_types::{AccessMode, Column, Right, Table, TableKind, TableOptions};
@@ -372,4 +373,28 @@ async fn a_user_with_a_prefix_reads_only_the_rows_of_that_prefix() {
     assert!(
         open_reader(user.node.clone(), &[describe(&node, "secret").await], None, false).is_none()
     );
+}
+
+#[tokio::test]
+async fn a_search_waits_only_for_prepared_writes_whose_old_or_new_row_it_returns() {
+    let client = Client::new(&node().await);
+    let node = &client.node;
+    let table = untyped(node, "t", TableKind::Plain, "n:integer").await;
+    let tables = [Arc::clone(&table), table];
+    let keys = keys_apart(node, &tables[0], "key");
+    node.transactions().commit(transfer(&tables, &keys, 1).into(), None).await.unwrap();
+    node.transactions().pause_resolver(true);
+    let phased = Phased::prepare(node, transfer(&tables, &keys, 2)).await;
+    let decision = phased.decide().await;
+    let select = |n: i64| format!("select n from t where _key like 'key%' and n = {n}");
+    assert_eq!(small_rows(&client, &select(2)).await.as_deref(), Some("2"));
+    for n in [-1, -2] {
+        assert_eq!(small_rows(&client, &select(n)).await, None, "it waits, and then retreats");
+    }
+    phased.finish(&decision).await;
+    assert_eq!(small_rows(&client, &select(-2)).await.as_deref(), Some("-2"));
+}
+
+async fn small_rows(client: &Client, sql: &str) -> Option<String> {
+    try_small(client, sql).await.map(|(rows, _)| rows)
 }

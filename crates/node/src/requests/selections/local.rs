@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use breccia_activity::{Stage, trace};
 use breccia_lookup::{
-    Refusal, Reply, Request, Search, Selected, Selection, Snapshot, Stamp, encode_reply, execute,
+    Pending, Refusal, Reply, Request, Search, Selected, Selection, Snapshot, Stamp, encode_reply,
+    execute,
 };
 use breccia_router::{Consistency, LocalError, ShardRead};
-use breccia_shard::transactions::LockTable;
 use breccia_types::ShardId;
 use breccia_types::validity::Validity;
 use bytes::Bytes;
@@ -174,8 +174,9 @@ impl LocalExecutor {
     ) -> Reply {
         let shards = replicas.iter().map(|(found, _)| found);
         let leaders = shards.clone().filter(|it| followers.iter().all(|(id, _)| *id != it.id()));
-        let validity = leaders
-            .map(|found| self.validity_of(found, |locks| has_pending(locks, selections)))
+        let mut pending = Pending::default();
+        let mut validity = leaders
+            .map(|found| self.validity_of(found, |locks| pending.add(locks, selections)))
             .fold(Validity::default(), Validity::and);
         let engines = Vec::from_iter(shards.clone().map(|found| found.data.engine()));
         let states = Vec::from_iter(engines.iter().map(|it| it.brief_snapshot(may_wait)));
@@ -187,6 +188,7 @@ impl LocalExecutor {
         // At a time from before the snapshots, the entries of expired rows could still be visible.
         let selected = execute(selections, &Vec::from_iter(snapshots), self.clock.now(), may_wait)?;
         self.check(selections, shards)?;
+        validity.has_pending |= pending.is_in(&selected.answers);
         Ok(Selected { validity: validity.and(selected.validity), ..selected })
     }
 
@@ -202,22 +204,6 @@ impl LocalExecutor {
         };
         selections.iter().all(is_supported).then_some(()).ok_or(Refusal::Unsupported)
     }
-}
-
-/// Whether a part writes a row that a selection may read. A request without any asks for stamps,
-/// at which any row can be read.
-fn has_pending(locks: &LockTable, selections: &[Selection]) -> bool {
-    let reads_pending = |Selection { shape, search, .. }: &Selection| {
-        let table = shape.table.id;
-        match search {
-            Search::Keys(keys) => keys.iter().any(|(_, key)| locks.has_pending_write(table, key)),
-            Search::Ranges { ranges, .. } => {
-                ranges.iter().any(|(_, keys)| locks.has_pending_writes(table, keys))
-            }
-            Search::Index { keys, .. } => locks.has_pending_writes(table, keys),
-        }
-    };
-    selections.is_empty() || selections.iter().any(reads_pending)
 }
 
 /// Checks the position before the locks, which are updated first. If a later snapshot still has the

@@ -251,7 +251,7 @@ async fn at_snapshot(node: &Node, table: &Table, scan: &Scan) -> Result<Node, Re
     match node.scans().at_snapshot(table, KeyRange { prefix, from, to }).await? {
         Some(_) if scan.cursor.is_some() => Err(RequestError::InvalidArgument {
             argument: "cursor",
-            reason: "the scan has lost its snapshot with a node or a connection; start it again"
+            reason: "a snapshot ends with its node or connection, so its scan cannot resume"
                 .to_owned(),
         }),
         pinned => Ok(pinned.unwrap_or_else(|| node.clone())),

@@ -176,6 +176,11 @@ impl Part {
         self.rows.first().map(|row| row.slot).unwrap_or_default()
     }
 
+    /// Returns each pending write with its table and key.
+    pub fn writes(&self) -> impl Iterator<Item = (TableId, &Bytes, &KvWrite)> {
+        self.rows.iter().filter_map(|row| Some((row.table, &row.key, row.write.as_ref()?)))
+    }
+
     /// Returns the table and the key of each step.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = (TableId, &Bytes)> {
         self.rows.iter().map(|row| (row.table, &row.key))

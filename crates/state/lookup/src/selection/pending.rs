@@ -1,0 +1,67 @@
+//! Decides whether the prepared writes of transactions could change the answers to selections.
+
+use std::sync::Arc;
+
+use breccia_shard::transactions::{LockTable, Part};
+use breccia_store::RowRef;
+use breccia_types::kv::KvWrite;
+use breccia_types::table::RowKind;
+use bytes::Bytes;
+
+use super::{Answer, Search, Selection};
+use crate::Decoder;
+
+/// The number of locked rows in a shard beyond which their values are not examined.
+const LOCKED_ROWS_MAX: usize = 128;
+
+/// The prepared writes whose new values no selection would return. Each matters only if its old
+/// value is in the answer to the selection with this id.
+#[derive(Default)]
+pub struct Pending(Vec<(usize, Bytes)>);
+
+impl Pending {
+    /// Adds the writes of a shard. Returns whether one may change an answer in any case. A request
+    /// without selections asks for stamps, at which any row can be read.
+    pub fn add(&mut self, locks: &LockTable, selections: &[Selection]) -> bool {
+        selections.is_empty() || selections.iter().any(|it| self.add_for(locks, it))
+    }
+
+    fn add_for(&mut self, locks: &LockTable, selection: &Selection) -> bool {
+        let Selection { id, shape, search, filter, .. } = selection;
+        let table = shape.table.id;
+        let is_in_range = match search {
+            Search::Keys(keys) => {
+                return keys.iter().any(|(_, key)| locks.has_pending_write(table, key));
+            }
+            Search::Ranges { ranges, .. } => {
+                ranges.iter().any(|(_, keys)| locks.has_pending_writes(table, keys))
+            }
+            Search::Index { keys, .. } => locks.has_pending_writes(table, keys),
+        };
+        let is_plain = shape.table.kind == RowKind::Plain && !shape.is_rewritten;
+        if !is_in_range || !is_plain || locks.locked_rows() > LOCKED_ROWS_MAX {
+            return is_in_range;
+        }
+        let mut decoder = Decoder::new(table, Arc::clone(&shape.fields), None);
+        let mut writes = locks.parts().flat_map(Part::writes).filter(|(of, ..)| *of == table);
+        writes.any(|(_, key, write)| {
+            self.0.push((*id, key.clone()));
+            match write {
+                KvWrite::Put { value, .. } => {
+                    let values = decoder.decode(RowRef { key, value, version: None }).ok();
+                    values.and_then(|it| filter.holds(&shape.fields, &it).ok()).unwrap_or(true)
+                }
+                write => !matches!(write, KvWrite::Delete { .. }),
+            }
+        })
+    }
+
+    /// Whether an answer has a row that is about to be replaced or deleted.
+    #[must_use]
+    pub fn is_in(&self, answers: &[Answer]) -> bool {
+        self.0.iter().any(|(id, key)| {
+            let answers = answers.iter().filter(|answer| answer.id == *id);
+            answers.flat_map(|answer| &answer.rows).any(|row| row.key == key)
+        })
+    }
+}
