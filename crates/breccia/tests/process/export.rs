@@ -155,7 +155,7 @@ fn an_export_of_an_empty_table_is_no_mistake_where_there_is_a_table() {
 }
 
 #[test]
-fn an_export_of_versions_goes_on_when_the_leader_of_a_shard_dies() {
+fn a_live_export_of_versions_goes_on_when_the_leader_of_a_shard_dies() {
     const KEYS: usize = 40;
     const VERSIONS: usize = 500;
     let mut cluster = Cluster::start();
@@ -174,7 +174,7 @@ fn an_export_of_versions_goes_on_when_the_leader_of_a_shard_dies() {
 
     // 20 MB are far more than all buffers hold on the way to a reader that has stopped.
     let mut export = breccia(cluster.folders[0].path())
-        .args(["export", "t", "--rows-only", "--server", &node.http])
+        .args(["export", "t", "--rows-only", "--live", "--server", &node.http])
         .stdout(Stdio::piped())
         .spawn()
         .expect("the binary starts");
