@@ -63,13 +63,18 @@ fn requests_go_straight_to_the_leaders_of_their_keys() {
             let client = Client::connect([first]).await.expect("connects");
             let table = client.table("t").await.expect("opens");
             let before = forwards();
-            write_and_read_every_slot_range(&table).await;
-            forwards() == before
+            let keys = write_and_read_every_slot_range(&table).await;
+            let is_direct = forwards() == before;
+            // One node reads the keys of all leaders, because they form one snapshot.
+            let rows = table.multi_get(keys.iter().rev()).await.expect("gets");
+            let found: Vec<_> = rows.into_iter().flatten().map(|row| text(&row.key)).collect();
+            assert!(found.iter().eq(keys.iter().rev()), "{found:?}");
+            is_direct
         })
     });
 }
 
-async fn write_and_read_every_slot_range(table: &Table) {
+async fn write_and_read_every_slot_range(table: &Table) -> Vec<String> {
     let keys: Vec<String> = (0..60).map(|key| format!("key-{key}")).collect();
     for key in &keys {
         table.put(key, key.clone()).await.expect("puts");
@@ -78,10 +83,9 @@ async fn write_and_read_every_slot_range(table: &Table) {
         let swap = table.compare_and_set(key, Some(key.clone().into()), Some("new".into()));
         assert_eq!(swap.await.expect("swaps"), Swap::Done);
         table.batch([Command::put(key, key.clone())]).await.expect("applies");
+        assert!(matches!(table.multi_get([key]).await.expect("gets")[..], [Some(_)]));
     }
-    let rows = table.multi_get(keys.iter().rev()).await.expect("gets");
-    let found: Vec<_> = rows.into_iter().flatten().map(|row| text(&row.key)).collect();
-    assert!(found.iter().eq(keys.iter().rev()), "{found:?}");
+    keys
 }
 
 /// What a writer was told.
