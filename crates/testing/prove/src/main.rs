@@ -51,7 +51,8 @@ struct Arguments {
     /// Also run transactions across tables and shards, and check their histories and sums
     #[arg(long, conflicts_with_all = ["strings_only", "zones"])]
     transactions: bool,
-    /// Also run SQL writes and transactions, races for unique values, and schema changes
+    /// Also run SQL writes, transactions at each isolation level, races for unique values, and
+    /// schema changes
     #[arg(long, conflicts_with_all = ["strings_only", "zones"])]
     statements: bool,
     /// Use TLS between nodes, and rotate their CA continuously

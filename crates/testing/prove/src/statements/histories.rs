@@ -122,7 +122,7 @@ impl Round<'_> {
         let sent = self.start.elapsed();
         match session.postgres("select v from registers where id = $1", &[self.id]).await {
             Ok(completion) => {
-                self.add_read(sent, completion.value.map_or(Some(ABSENT), |it| it.parse().ok()));
+                self.add_read(sent, completion.value().map_or(Some(ABSENT), |it| it.parse().ok()));
                 self.shared.add(SELECTS);
             }
             Err(failure) => self.shared.note_error(SELECTS, &failure),

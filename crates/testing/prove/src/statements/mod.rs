@@ -4,6 +4,7 @@ mod bulk;
 mod columns;
 mod histories;
 mod journal;
+mod lists;
 mod postgres;
 mod session;
 mod shared;
@@ -21,6 +22,7 @@ use tokio::task::JoinSet;
 
 use self::bulk::Bulk;
 use self::columns::Columns;
+use self::lists::{COMMITS_MIN, LEVELS, Level};
 use self::shared::{Check, Shared};
 use self::transfers::Transfers;
 use self::writers::WRITERS;
@@ -50,6 +52,9 @@ impl Statements {
         let registers = histories::Registers::create(Arc::clone(&shared)).await?;
         let transfers = Arc::new(Transfers::create(Arc::clone(&shared)).await?);
         let handles = unique::Handles::create(Arc::clone(&shared)).await?;
+        for level in LEVELS {
+            level.create_table(&shared).await?;
+        }
         let mut seeds = StdRng::seed_from_u64(config.workload.seed ^ 50);
         let mut random = || StdRng::seed_from_u64(seeds.random());
         let mut started = Self { shared, columns, bulk, transfers, running: JoinSet::new() };
@@ -66,6 +71,9 @@ impl Statements {
         }
         started.spawn(Arc::clone(&started.transfers).run_audits(random()));
         started.spawn(handles.run(random()));
+        for level in LEVELS {
+            started.spawn(level.run(Arc::clone(&started.shared), random()));
+        }
         Ok(started)
     }
 
@@ -97,6 +105,9 @@ impl Statements {
     pub(crate) async fn complete_checks(&self) -> Result<()> {
         for check in required() {
             self.until_above(check, 0).await?;
+        }
+        for check in LEVELS.into_iter().flat_map(Level::commits) {
+            self.until_above(check, COMMITS_MIN - 1).await?;
         }
         Ok(())
     }
@@ -142,6 +153,7 @@ fn recurring() -> impl Iterator<Item = Check> {
         .chain(others)
         .chain(transfers::RECURRING)
         .chain(unique::RECURRING)
+        .chain(LEVELS.into_iter().flat_map(Level::recurring))
 }
 
 /// The counts that must rise in every run, whatever its faults.
@@ -155,4 +167,5 @@ fn required() -> impl Iterator<Item = Check> {
         .chain(transfers::OCCASIONAL)
         .chain(unique::RECURRING)
         .chain(unique::OCCASIONAL)
+        .chain(LEVELS.into_iter().flat_map(|it| it.recurring().into_iter().chain(it.occasional())))
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
-use bytes::BufMut;
+use bytes::{Buf, BufMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::TcpStream;
 
@@ -11,8 +11,6 @@ use super::session::Failure;
 
 /// The protocol version 3.0, and the parameters of the session.
 const STARTUP: &[u8] = b"\0\x03\0\0user\0prove\0database\0breccia\0\0";
-/// A row begins with the number of its values and the length of the first.
-const ROW_HEADER_BYTES: usize = 6;
 
 /// A connection, which is of no use after an unknown outcome.
 pub(super) struct Connection {
@@ -25,8 +23,15 @@ pub(super) struct Connection {
 pub(super) struct Completion {
     /// The number in the command tag, or 0.
     pub(super) count: i64,
-    /// The last row, which must have one column.
-    pub(super) value: Option<String>,
+    /// A null is an empty text.
+    pub(super) rows: Vec<Vec<String>>,
+}
+
+impl Completion {
+    /// The last value of the last row.
+    pub(super) fn value(mut self) -> Option<String> {
+        self.rows.pop()?.pop()
+    }
 }
 
 impl Connection {
@@ -103,8 +108,8 @@ impl Connection {
             let text = String::from_utf8_lossy(&body);
             match tag {
                 b'D' => {
-                    let value = body.get(ROW_HEADER_BYTES..).unwrap_or_default();
-                    completion.value = Some(value.escape_ascii().to_string());
+                    let row = values(&body).ok_or_else(|| Failure::unknown("a malformed row"))?;
+                    completion.rows.push(row);
                 }
                 b'C' => {
                     let count = text.rsplit([' ', '\0']).find_map(|word| word.parse().ok());
@@ -120,4 +125,13 @@ impl Connection {
             }
         }
     }
+}
+
+fn values(mut row: &[u8]) -> Option<Vec<String>> {
+    let mut values = Vec::new();
+    for _ in 0..row.try_get_u16().ok()? {
+        let length = usize::try_from(row.try_get_i32().ok()?).unwrap_or(0);
+        values.push(row.split_off(..length)?.escape_ascii().to_string());
+    }
+    Some(values)
 }

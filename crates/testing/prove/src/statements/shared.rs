@@ -142,10 +142,8 @@ impl Shared {
     pub(super) fn require_above(&self, check: Check, count: usize) -> Result<()> {
         let error = self.last_errors.lock().get(check).cloned();
         let error = error.as_deref().unwrap_or("none");
-        ensure!(
-            self.count(check) > count,
-            "the number of {check} stays at {count}; last error: {error}"
-        );
+        let reached = self.count(check);
+        ensure!(reached > count, "the number of {check} stays at {reached}; last error: {error}");
         Ok(())
     }
 }

@@ -228,7 +228,7 @@ impl Style {
 
     async fn add(self, session: &mut Session<'_>, account: i64, cents: i64) -> Result<()> {
         if let Some(read) = self.read {
-            let found = session.in_block(read, &[account]).await?.value;
+            let found = session.in_block(read, &[account]).await?.value();
             let old: i64 =
                 found.with_context(|| format!("account {account} is missing"))?.parse()?;
             session.in_block(SET, &[account, old + cents]).await?;

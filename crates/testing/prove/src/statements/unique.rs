@@ -216,7 +216,7 @@ impl Racer<'_> {
         let session = &mut self.session;
         if let Access::Write { kind: Kind::AfterRead { other, found }, .. } = &mut *access {
             session.begin(SERIALIZABLE).await?;
-            let value = session.in_block(SELECT, &[*other]).await?.value;
+            let value = session.in_block(SELECT, &[*other]).await?.value();
             *found = value.map(|text| text.parse::<i64>().unwrap_or(-1));
         } else {
             session.begin("begin").await?;
