@@ -25,7 +25,9 @@ def encode(change: Any, bytes_max: int | None) -> bytes:
 
 
 def rejection(change: Any, size: int, error: KafkaError) -> str:
-    what = f"the change of the key {change['key']!r}" if "key" in change else "a range deletion"
+    what = "a watermark" if change["type"] == "watermark" else "a range deletion"
+    if "key" in change:
+        what = f"the change of the key {change['key']!r}"
     reason = f"Kafka did not accept {what} ({size} bytes): {error.str()}"
     if error.code() != KafkaError.MSG_SIZE_TOO_LARGE:
         return reason
@@ -46,8 +48,8 @@ def publish(
             errors.append(rejection(change, size, error))
 
     for change in changes:
-        # A range deletion must follow the earlier changes of its slots, in every partition.
-        if change["type"] == "delete_range":
+        # A range deletion or a watermark must follow the earlier changes, in every partition.
+        if change["type"] in ("delete_range", "watermark"):
             key, targets = None, list(range(partitions))
         else:
             text, targets = change["key"], [change["slot"] % partitions]
@@ -86,6 +88,7 @@ def main() -> None:
     parser.add_argument("cursor_file", type=Path)
     parser.add_argument("settings", nargs="*", default=[], metavar="KAFKA_SETTING=VALUE")
     parser.add_argument("--omit-values-over", type=int, metavar="BYTES")
+    parser.add_argument("--whole-transactions", action="store_true")
     args = parser.parse_intermixed_args()
 
     cluster = Cluster(args.nodes)
@@ -96,10 +99,14 @@ def main() -> None:
     if not partitions:
         sys.exit(f"the topic {args.topic} does not exist")
     cursor = args.cursor_file.read_text() if args.cursor_file.exists() else None
+    options = {"whole_transactions": True} if args.whole_transactions else {}
+    is_complete = False
     while True:
         start = {"cursor": cursor} if cursor else {"initial": True}
+        # Published changes that lack their watermark must not wait for further changes.
+        wait = {"wait_ms": 5000 if is_complete or not options else 0}
         # A gap in the feed ends the program, because the topic's consumers must start again too.
-        page = cluster.post(f"/v1/tables/{args.table}/changes", start | {"wait_ms": 5000})
+        page = cluster.post(f"/v1/tables/{args.table}/changes", start | wait | options)
         if "start_cursor" in page:
             # A second copy would not say which rows of this page were deleted in between.
             save(page["start_cursor"], args.cursor_file)
@@ -107,6 +114,12 @@ def main() -> None:
         # A crash before this point publishes the page again, so no change is lost.
         cursor = page["cursor"]
         save(page["cursor"], args.cursor_file)
+        until = page.get("complete_until_micros")
+        is_complete = until is not None and all(it["at_micros"] < until for it in page["changes"])
+        # The cursor is saved first, so that no change before a watermark is published again.
+        if options and until is not None:
+            watermark = {"type": "watermark", "at_micros": until}
+            publish(producer, args.topic, partitions, [watermark], None)
 
 
 if __name__ == "__main__":

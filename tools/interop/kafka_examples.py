@@ -3,6 +3,7 @@
 The node must run examples/metrics.
 """
 
+import functools
 import json
 import os
 import random
@@ -16,6 +17,7 @@ from typing import Any
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
 from node import request, run, running, wait_until
+from rounds import round_of, writing_rounds
 
 EXAMPLES = Path(__file__).parents[2] / "examples/kafka"
 NODE = os.environ["BRECCIA_SERVER"]
@@ -58,6 +60,40 @@ def check_feed(kafka: Producer, brokers: str) -> None:
             request("DELETE", f"/v1/tables/t/rows?from={round_number}&to={round_number}5")
     with running(EXAMPLES / "feed_to_topic.py", *arguments):
         wait_until("the topic has the rows", is_copied)
+    consumer.close()
+
+
+def check_watermarks(kafka: Producer, brokers: str) -> None:
+    """A consumer that applies the changes before all partitions' watermarks sees whole rounds."""
+    partitions = kafka.list_topics("whole", timeout=30).topics["whole"].partitions
+    consumer = Consumer({"bootstrap.servers": brokers, "group.id": "check"})
+    consumer.assign([TopicPartition("whole", number, OFFSET_BEGINNING) for number in partitions])
+    watermarks: dict[int | None, int] = dict.fromkeys(partitions, 0)
+    held: list[Any] = []
+    rows: dict[str, Any] = {}
+    seen = {0}
+
+    def shows_rounds(count: int) -> bool:
+        for message in consumer.consume(1000, timeout=0.2):
+            change = json.loads(message.value() or b"")
+            if change["type"] != "watermark":
+                held.append(change)
+                continue
+            watermarks[message.partition()] = change["at_micros"]
+            until = min(watermarks.values())
+            rows.update((it["key"], it["value"]) for it in held if it["at_micros"] < until)
+            held[:] = [it for it in held if it["at_micros"] >= until]
+            seen.add(round_of(rows))
+        return len(seen) > count
+
+    run("table", "create", "whole", "--changes", "1h")
+    arguments = [NODE, "whole", brokers, "whole", "whole.cursor", "--whole-transactions"]
+    with writing_rounds("whole") as written:
+        for count in [3, 6, 9]:
+            with running(EXAMPLES / "feed_to_topic.py", *arguments):
+                wait_until("the topic advances", functools.partial(shows_rounds, count))
+    with running(EXAMPLES / "feed_to_topic.py", *arguments):
+        wait_until("the topic is current", lambda: shows_rounds(0) and written[-1] in seen)
     consumer.close()
 
 
@@ -145,6 +181,7 @@ if __name__ == "__main__":
     mock = Producer({"test.mock.num.brokers": 3, "log_level": 3})
     addresses = [f"{it.host}:{it.port}" for it in mock.list_topics(timeout=30).brokers.values()]
     check_feed(mock, ",".join(addresses))
+    check_watermarks(mock, ",".join(addresses))
     check_large_rows(mock, ",".join(addresses))
     check_addresses()
     check_events(mock, ",".join(addresses))

@@ -1,6 +1,7 @@
 """Checks change feeds and table replacement with DuckDB, stock gRPC and the manual's Python code."""
 
 import contextlib
+import functools
 import importlib
 import json
 import os
@@ -18,6 +19,7 @@ from typing import Any
 import grpc
 
 from node import open_duckdb, query, request, run, running, wait_until
+from rounds import round_of, writing_rounds
 
 ROOT = Path(__file__).parents[2]
 NODE = os.environ["BRECCIA_SERVER"]
@@ -119,7 +121,7 @@ def check_refill() -> None:
 
     def is_refilling() -> bool:
         with contextlib.closing(sqlite3.connect("wide.db", timeout=30)) as copy:
-            return bool(copy.execute("pragma table_info(refill)").fetchall())
+            return bool(copy.execute("select 1 from held limit 1").fetchall())
 
     load("wide", "a")
     request("POST", "/v1/tables/wide/stage", {}, status=201)
@@ -134,6 +136,24 @@ def check_refill() -> None:
             wait_until("the refill has begun", lambda: shows("a", "b") or is_refilling())
     with running("sqlite_copy.py", urls[1], "wide.db"):
         wait_until("the second load is copied", lambda: shows("a", "b"))
+
+
+def check_transactions() -> None:
+    """The readers of the SQLite copy see only whole transactions, across kills."""
+    run("table", "create", "pairs", "--changes", "1h")
+    program = ["sqlite_copy.py", f"http://{NODE}/v1/tables/pairs/changes", "pairs.db"]
+    seen = {0}
+
+    def shows_rounds(count: int) -> bool:
+        seen.add(round_of(rows_in("pairs.db")))
+        return len(seen) > count
+
+    with writing_rounds("pairs") as written:
+        for count in [5, 10, 15]:
+            with running(*program):
+                wait_until("the copy advances", functools.partial(shows_rounds, count))
+    with running(*program):
+        wait_until("the copy is current", lambda: round_of(rows_in("pairs.db")) == written[-1])
 
 
 def check_grpc() -> None:
@@ -204,6 +224,7 @@ if __name__ == "__main__":
     prepare_consumers()
     check_daily_loads()
     check_refill()
+    check_transactions()
     check_grpc()
     check_stream()
     check_queries_during_publishes()

@@ -103,6 +103,14 @@ impl Request<Changes> {
         self.starting(Start::Cursor(cursor.into()))
     }
 
+    /// Gives each change the timestamp of its commit, which all changes of a transaction share.
+    /// Hold changes back until a page's `complete_until` is later, and then apply them together, in
+    /// the order of their delivery. Pages have that timestamp only while they are caught up.
+    pub const fn whole_transactions(mut self) -> Self {
+        self.operation.message.whole_transactions = true;
+        self
+    }
+
     /// Returns the rows of a service's table in the form that an exact scan has.
     pub const fn exact(mut self) -> Self {
         self.operation.is_exact = true;
@@ -120,7 +128,11 @@ impl Request<Changes> {
     pub fn pages(self) -> BoxStream<'static, Result<ChangePage, Error>> {
         let follower = Follower { caller: self.caller, changes: self.operation, open: None };
         let pages = try_unfold(follower, |mut follower| async move {
-            let page = read_page(follower.next().await?)?;
+            let page = follower.next().await?;
+            if follower.changes.message.whole_transactions && !page.whole_transactions {
+                return Err(Error::Unreadable { what: "the timestamps of commits" });
+            }
+            let page = read_page(page)?;
             follower.changes.message.start = Some(Start::Cursor(page.cursor.clone()));
             Ok(Some((page, follower)))
         });

@@ -1,6 +1,7 @@
 //! `changes`: follows the change feed of a table.
 
 mod consumer;
+mod held;
 mod lag;
 
 use std::fs;
@@ -8,7 +9,7 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use breccia_client::{
     Change, ChangePage, Changes, Code, Error, Event, Part, Request, TableKind, Timestamp,
 };
@@ -26,6 +27,7 @@ use serde_json::{Map, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::consumer::Consumer;
+use self::held::{Held, Resume};
 use self::lag::{LagWatch, STALL_TIMEOUT, Stall};
 
 /// The shortest interval between two cursors that are saved or printed.
@@ -54,6 +56,10 @@ The third line deletes the rows that are both in a range of slots and in a range
 lines are omitted with --cursor-file, and on a terminal unless --json is given. To process each \
 change exactly once, store a cursor together with the effects of the lines before it, and resume \
 with --cursor. With --cursor-file, redirect the output to a file, or use --exec instead of a pipe.
+
+With --whole-transactions, the table has a state that a query could have seen after each batch of \
+--exec, and at each cursor line whose \"complete_until\" is not null. Such lines are then also \
+printed with --cursor-file.
 
 The command runs until it is stopped. If its node fails, it reconnects, or continues through \
 another address of --server. It exits with code 4 if changes after the cursor have expired, or the \
@@ -86,6 +92,9 @@ pub(crate) struct ChangesArgs {
     /// the cursor only after it has succeeded
     #[arg(long, value_name = "COMMAND", requires = "cursor_file")]
     exec: Option<String>,
+    /// Hold changes back until their transactions and the initial copy are complete
+    #[arg(long)]
+    whole_transactions: bool,
     /// Exit once all changes that were committed before the command began are printed
     #[arg(long)]
     until_current: bool,
@@ -104,7 +113,9 @@ struct Printer<'a> {
     args: &'a ChangesArgs,
     consumer: Consumer,
     is_monoid: bool,
-    /// The cursor after the changes that were printed.
+    /// The changes that wait for the rest of their transactions, with --whole-transactions.
+    held: Option<Held>,
+    /// The cursor after the changes that were received.
     cursor: Option<String>,
     /// The last page, without its changes, if its cursor has not been recorded.
     unrecorded: Option<ChangePage>,
@@ -126,16 +137,20 @@ pub(crate) async fn run(args: ChangesArgs) -> Result<Exit> {
     let prefix = payload::read(args.prefix.as_deref().unwrap_or_default(), args.key_base64)?;
     let consumer = Consumer::new(args.exec.clone(), args.cursor_file.is_some())?;
     let saved = args.cursor_file.as_deref().map(read_cursor).transpose()?.flatten();
+    let resume = Resume::parse(saved.or_else(|| args.cursor.clone()), args.since);
+    let held = holding(&args, &resume)?;
     let server = args.server.connect().await?;
     let table = server.ask(server.table(&args.table)).await?;
     let request = set(table.changes().exact().prefix(prefix), args.part, Request::<Changes>::part);
-    let request = set(request, args.since, Request::since);
-    let request = if args.initial { request.initial() } else { request };
+    let request = set(request, resume.since, Request::since);
+    let request = if args.initial && !resume.is_whole { request.initial() } else { request };
+    let request = if args.whole_transactions { request.whole_transactions() } else { request };
     let mut printer = Printer {
         args: &args,
         consumer,
         is_monoid: matches!(table.description().options.kind, TableKind::Monoid(_)),
-        cursor: saved.or_else(|| args.cursor.clone()),
+        held,
+        cursor: resume.cursor,
         unrecorded: None,
         record_at: Instant::now(),
     };
@@ -146,6 +161,21 @@ pub(crate) async fn run(args: ChangesArgs) -> Result<Exit> {
         () = signals.next() => Ok(()),
     };
     followed.and(printer.record()).map(|()| Exit::Done)
+}
+
+/// Prepares to hold changes back, if the arguments ask for that.
+fn holding(args: &ChangesArgs, resume: &Resume) -> Result<Option<Held>, Failure> {
+    if !args.whole_transactions && resume.is_whole {
+        return Err(Failure::usage("this cursor continues only with --whole-transactions"));
+    }
+    let starts_now = !args.initial && resume.since.is_none() && resume.cursor.is_none();
+    if args.whole_transactions && starts_now {
+        return Err(Failure::usage(
+            "--whole-transactions needs --initial, --since or a cursor, because the next change \
+             may be the rest of a transaction",
+        ));
+    }
+    Ok(args.whole_transactions.then(|| Held::new(resume)))
 }
 
 /// Ends the process after a signal if it is blocked, by a pipe or by the command of --exec. The
@@ -261,11 +291,17 @@ impl Printer<'_> {
         // One write for each page makes it unlikely that a kill leaves half a line.
         let mut lines = Vec::new();
         for change in std::mem::take(&mut page.changes) {
+            if self.held.is_some() {
+                held::begin_line(change.at, &mut lines)?;
+            }
             write_change(change, self.is_monoid, &mut lines)?;
         }
         // After a partial write, no cursor may be saved for the lines before it either.
         self.unrecorded = None;
-        self.consumer.write(&lines)?;
+        match &mut self.held {
+            Some(held) => held.add(&lines, &page.cursor).context("cannot hold changes back")?,
+            None => self.consumer.write(&lines)?,
+        }
         self.cursor = Some(page.cursor.clone());
         self.unrecorded = Some(page);
         Ok(())
@@ -273,23 +309,33 @@ impl Printer<'_> {
 
     /// Saves or prints the latest cursor.
     fn record(&mut self) -> Result<()> {
-        let Some(page) = self.unrecorded.take() else { return Ok(()) };
-        if self.args.cursor_file.is_some() {
-            self.consumer.commit()?;
+        let Some(mut page) = self.unrecorded.take() else { return Ok(()) };
+        if let Some(held) = &mut self.held {
+            if let Some(until) = page.complete_until {
+                held.release(until, |lines| self.consumer.write(lines))?;
+            }
+            page.cursor = held.cursor();
         }
-        self.record_at = Instant::now() + CURSOR_EVERY;
-        if let Some(file) = &self.args.cursor_file {
-            return Ok(save_cursor(file, &page.cursor).map_err(|error| unusable(file, &error))?);
-        }
-        if self.args.server.json || !io::stdout().is_terminal() {
+        // In a file, only a cursor line shows that a crash has not cut a transaction short.
+        let marks_batch = self.held.is_some() && self.args.exec.is_none();
+        if (self.args.cursor_file.is_none() || marks_batch)
+            && (self.args.server.json || !io::stdout().is_terminal())
+        {
             let line = json!({
                 "cursor": page.cursor,
                 "caught_up": page.is_caught_up,
                 "complete_until": page.complete_until.map(Timestamp::as_micros),
             });
-            io::stdout().write_all(format!("{line}\n").as_bytes())?;
+            self.consumer.write(format!("{line}\n").as_bytes())?;
         }
-        Ok(io::stdout().flush()?)
+        if self.args.cursor_file.is_some() {
+            self.consumer.commit()?;
+        }
+        self.record_at = Instant::now() + CURSOR_EVERY;
+        if let Some(file) = &self.args.cursor_file {
+            save_cursor(file, &page.cursor).map_err(|error| unusable(file, &error))?;
+        }
+        Ok(())
     }
 }
 

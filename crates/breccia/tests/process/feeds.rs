@@ -153,6 +153,55 @@ fn a_command_that_is_killed_after_its_first_row_later_prints_the_deletion_of_tha
     assert!(run(&node, line).ok().contains(r#""key":"a","deleted":true"#));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_hands_over_whole_transactions_once_across_runs() {
+    let (folder, node) = start("4");
+    run(&node, "table create t --changes 1h").ok();
+    let client = Client::connect([&node.http]).await.expect("connects");
+    let table = client.table("t").await.expect("opens");
+    let write = async move |round: u64| {
+        let writing = client.transaction(async |tx| {
+            (0..8).for_each(|key| tx.put(&table, key.to_string(), round.to_string()));
+            Ok::<_, breccia_client::Error>(())
+        });
+        writing.await.expect("commits");
+    };
+    write(0).await;
+    let path = folder.path().to_owned();
+    let mut consuming = tokio::task::spawn_blocking(move || {
+        let line = "changes t --initial --cursor-file cursor --until-current";
+        let whole = ["--whole-transactions", "--exec", "cat >> batches; echo >> batches"];
+        let arguments: Vec<_> = line.split(' ').chain(whole).collect();
+        wait_for("there are enough batches", || {
+            node.run(&arguments).ok();
+            read(&path, "batches").matches("\n\n").count() > 8
+        });
+        assert_fails(&run(&node, &format!("{line} --exec cat")), 2, &["only with --whole"]);
+        assert_fails(&run(&node, "changes t --whole-transactions"), 2, &["needs --initial"]);
+        node
+    });
+    let writing = async {
+        for round in 1..u64::MAX {
+            write(round).await;
+        }
+    };
+    let _node = tokio::select! {
+        () = writing => unreachable!(),
+        node = &mut consuming => node.expect("succeeds"),
+    };
+    let mut rounds = BTreeMap::new();
+    for (number, batch) in read(folder.path(), "batches").split_terminator("\n\n").enumerate() {
+        for line in batch.lines() {
+            let line: Value = serde_json::from_str(line).expect("JSON");
+            let round: u64 = line["value"].to_string().trim_matches('"').parse().expect("a round");
+            let before = rounds.insert(line["key"].to_string(), round);
+            assert!(number == 0 || before == Some(round - 1), "{line} follows {before:?}");
+        }
+        let is_whole = rounds.len() == 8 && rounds.values().min() == rounds.values().max();
+        assert!(is_whole, "batch {number} ends with {rounds:?}");
+    }
+}
+
 #[test]
 fn neither_a_consumer_nor_a_restore_skips_the_time_between_a_publish_and_its_rollback() {
     let (_folder, node) = start("2");

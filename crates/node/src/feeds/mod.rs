@@ -4,8 +4,10 @@
 //! changes. It learns which shards have any from the `watch` of its table, which all readers on
 //! the node share. On a shard's leader, `requests/feeds.rs` serves both kinds of request.
 
+mod range;
 mod reader;
 mod watch;
+mod watermark;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Reads the change feed of a table for one consumer.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,18 +7,20 @@ use breccia_resources::memory::{read_within_current, retain_reads};
 use breccia_shard::changes::cursor::{Subject, overlap};
 use breccia_shard::changes::read::{Copied, PageRequest, Position, ShardPage};
 use breccia_shard::changes::record::Sequence;
-use breccia_shard::changes::wire::{FeedRead, FeedRequest, Progress};
+use breccia_shard::changes::wire::{FeedRead, FeedRequest};
 use breccia_shard::rules::FeedRule;
 use breccia_types::changes::{Change, ChangePage, Part, Start};
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::table::live_name;
-use breccia_types::{Actor, Epoch, RequestError, ShardId, Slot, Table, Timestamp};
+use breccia_types::{Epoch, Level, RequestError, Slot, Table, Timestamp};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, timeout_at};
 
+use super::range::{Range, table_ended};
 use super::watch::{self, FeedWatch, Shards};
+use super::watermark::REFRESH_EVERY;
 use super::{ChangeFeeds, heartbeat};
 use crate::base::context;
 use crate::base::outcome::retry_step;
@@ -53,23 +54,12 @@ pub struct ChangeReader {
     reported: Option<bool>,
     /// Whether the start depends on when the reader was opened.
     is_start_new: bool,
-}
-
-/// Consecutive slots of one shard, in which the consumer has one position.
-#[derive(Clone)]
-struct Range {
-    slots: RangeInclusive<u16>,
-    shard: ShardId,
-    position: Position,
-    /// Whether the range may copy rows. Until its turn, it only follows the changes, which keeps
-    /// its position from expiring.
-    may_copy: bool,
-    /// The end of the feed when the range was first read.
-    goal: Option<Timestamp>,
-    /// The end of the feed when the range was last read from this shard.
-    end: Option<Timestamp>,
-    /// The number of failed reads in a row, and the time of the last one.
-    failures: Option<(u32, Instant)>,
+    /// Whether the consumer has asked for [whole transactions](Self::whole_transactions).
+    is_by_commit: bool,
+    /// The timestamp of the latest change that was delivered.
+    newest: Option<Timestamp>,
+    /// `complete_until` in the last page.
+    reported_until: Option<Timestamp>,
 }
 
 impl ChangeFeeds {
@@ -117,6 +107,9 @@ impl ChangeFeeds {
                 _watch: watch,
                 reported: None,
                 is_start_new,
+                is_by_commit: false,
+                newest: None,
+                reported_until: None,
             };
             if is_start_new {
                 reader.find_ends().await?;
@@ -127,6 +120,23 @@ impl ChangeFeeds {
 }
 
 impl ChangeReader {
+    /// Gives each change the timestamp of its commit, which all changes of a transaction share.
+    /// The changes before a page's `complete_until` are then whole transactions. Pages have that
+    /// timestamp once the reader has caught up. Call this before the first page.
+    ///
+    /// # Errors
+    /// An error that asks for the cluster's upgrade to be finished first.
+    pub fn whole_transactions(&mut self) -> Result<(), RequestError> {
+        if self.feeds.view.known_state()?.level < Level::SMALL_STATEMENTS {
+            return Err(RequestError::rejected(
+                "nodes of the previous version cannot deliver whole transactions; finish the \
+                 upgrade first",
+            ));
+        }
+        self.is_by_commit = true;
+        Ok(())
+    }
+
     /// Returns the table.
     #[must_use]
     pub const fn table(&self) -> &Arc<Table> {
@@ -146,9 +156,7 @@ impl ChangeReader {
         if !self.is_start_new || self.reported.is_some() {
             return None;
         }
-        let is_caught_up = self.ranges.iter().all(Range::is_caught_up);
-        self.reported = Some(is_caught_up);
-        Some(self.page(Vec::new(), is_caught_up))
+        Some(self.page(Vec::new()))
     }
 
     /// Returns the next changes. If there are none within `patience`, the page only has the cursor.
@@ -169,17 +177,20 @@ impl ChangeReader {
                 self.check()?;
                 let due = self.due();
                 let changes = self.read_ranges(&due).await?;
-                let is_caught_up = self.ranges.iter().all(Range::is_caught_up);
-                let is_news = is_caught_up && self.reported != Some(true);
-                if !changes.is_empty() || is_news || Instant::now() >= until {
+                if !changes.is_empty() || self.has_news() || Instant::now() >= until {
                     // The permission may have been revoked while the shards were read.
                     self.feeds.catalog.check_prefix(&self.table, &self.prefix)?;
-                    self.reported = Some(is_caught_up);
-                    return Ok(self.page(changes, is_caught_up));
+                    return Ok(self.page(changes));
                 }
                 if due.is_empty() {
                     let has_failed = self.ranges.iter().any(|range| range.failures.is_some());
-                    let pause = if has_failed { RETRY_PAUSE } else { CHECK_EVERY };
+                    let pause = if self.is_by_commit && self.complete_until() < self.needed() {
+                        REFRESH_EVERY
+                    } else if has_failed {
+                        RETRY_PAUSE
+                    } else {
+                        CHECK_EVERY
+                    };
                     let wake_at = until.min(Instant::now() + pause);
                     let _ = timeout_at(wake_at, self.shards.changed()).await;
                 }
@@ -258,6 +269,7 @@ impl ChangeReader {
     /// The ranges that are furthest behind come first, because their changes expire first.
     fn due(&mut self) -> Vec<usize> {
         self.divide();
+        let needed = self.needed();
         let shards = self.shards.borrow_and_update();
         let is_copying = |range: &&Range| matches!(range.position.copied, Copied::UpTo(_));
         let responds = |range: &Range| shards.get(&range.shard) != Some(&None);
@@ -274,9 +286,11 @@ impl ChangeReader {
             if !has_begun && range.may_copy {
                 copies += 1;
             }
-            if range.skip_idle_time(progress) {
+            let is_idle = range.skip_idle_time(progress);
+            if is_idle && !(self.is_by_commit && range.needs_refresh(needed, progress)) {
                 continue;
             }
+            range.needs_entry = is_idle && range.end < needed;
             due.push((range.position.next, index));
         }
         due.sort_unstable();
@@ -300,6 +314,7 @@ impl ChangeReader {
                 changes.extend(range.advance(page));
             }
         }
+        self.newest = self.newest.max(changes.iter().map(|change| change.at).max());
         retain_reads(bytes);
         Ok(changes)
     }
@@ -319,8 +334,10 @@ impl ChangeReader {
             prefix: self.prefix.clone(),
             slots: range.slots.clone(),
             position: range.requested_position(),
+            is_by_commit: self.is_by_commit,
         };
-        let request = FeedRequest { heartbeat: heartbeat(&self.feed), read: FeedRead::Page(page) };
+        let heartbeat = if range.needs_entry { Duration::ZERO } else { heartbeat(&self.feed) };
+        let request = FeedRequest { heartbeat, read: FeedRead::Page(page) };
         let doublings = range.failures.map_or(0, |(count, _)| count.min(4));
         let within = REQUEST_DEADLINE_DEFAULT.min(READ_PATIENCE * (1 << doublings));
         let read = || async {
@@ -334,76 +351,42 @@ impl ChangeReader {
         page.or(Err(RequestError::Busy { shard: range.shard }))?
     }
 
-    fn page(&self, changes: Vec<Change>, is_caught_up: bool) -> ChangePage {
-        let complete_until = self.ranges.iter().map(|Range { position, .. }| {
-            position.next.filter(|_| position.copied == Copied::All).map(|next| next.at)
-        });
-        let complete_until = complete_until.min().flatten();
+    /// Whether the consumer has just caught up, or can now apply changes that it holds.
+    fn has_news(&self) -> bool {
+        let holds_changes = self.is_by_commit && self.reported_until <= self.newest;
+        (self.reported != Some(true) && self.is_caught_up())
+            || (holds_changes && self.complete_until() > self.reported_until)
+    }
+
+    fn page(&mut self, changes: Vec<Change>) -> ChangePage {
+        let is_caught_up = self.is_caught_up();
+        let complete_until = self.complete_until();
+        self.reported = Some(is_caught_up);
+        self.reported_until = complete_until;
         ChangePage { changes, cursor: self.cursor(), is_caught_up, complete_until }
-    }
-}
-
-impl Range {
-    fn new((slots, position): (RangeInclusive<u16>, Position)) -> Self {
-        Self {
-            slots,
-            shard: ShardId::META,
-            position,
-            may_copy: false,
-            goal: None,
-            end: None,
-            failures: None,
-        }
-    }
-
-    /// A shard copies no rows for a position whose copy is complete.
-    fn requested_position(&self) -> Position {
-        let copied = if self.may_copy { self.position.copied.clone() } else { Copied::All };
-        Position { next: self.position.next, copied }
     }
 
     fn is_caught_up(&self) -> bool {
-        self.goal.is_some_and(|goal| self.position.has_reached(goal))
+        self.ranges.iter().all(Range::is_caught_up)
+            && (!self.is_by_commit || self.complete_until().is_some())
     }
 
-    /// Returns whether the range has no known changes to deliver. It then advances to the time up
-    /// to which the shard is known to have none.
-    fn skip_idle_time(&mut self, progress: Option<Progress>) -> bool {
-        let Some(end) = self.end else { return false };
-        let changed = progress.map_or(end, |it| it.changed.max(end));
-        let is_idle = self.requested_position().has_reached(changed);
-        if let Some(progress) = progress.filter(|_| is_idle) {
-            self.position.next = self.position.next.max(Some(Sequence::first_at(progress.applied)));
-        }
-        is_idle
+    fn complete_until(&self) -> Option<Timestamp> {
+        let of_ranges = self.ranges.iter().map(|Range { position, watermark, .. }| {
+            let next = position.next.filter(|_| position.copied == Copied::All)?;
+            if self.is_by_commit { watermark.reached } else { Some(next.at) }
+        });
+        of_ranges.min().flatten().filter(|until| !self.is_by_commit || Some(*until) >= self.floor())
     }
 
-    fn advance(&mut self, mut page: ShardPage) -> Vec<Change> {
-        if !self.may_copy {
-            page.changes.retain(|change| self.position.copied.needs(&change.event));
-            page.position.copied = self.position.copied.clone();
-        }
-        self.goal.get_or_insert(page.end);
-        (self.position, self.end, self.failures) = (page.position, Some(page.end), None);
-        page.changes
+    fn floor(&self) -> Option<Timestamp> {
+        self.ranges.iter().filter_map(|range| range.floor).max()
     }
 
-    /// Returns the error unless a later read may succeed.
-    fn on_failure(&mut self, error: RequestError) -> Result<(), RequestError> {
-        match error {
-            RequestError::TableDropped { .. } => Err(table_ended()),
-            error if error.actor() != Actor::Retry => Err(error),
-            _ => {
-                let count = self.failures.map_or(0, |(count, _)| count);
-                self.failures = Some((count.saturating_add(1), Instant::now()));
-                Ok(())
-            }
-        }
+    /// The watermark at which the consumer can apply all that it has received.
+    fn needed(&self) -> Option<Timestamp> {
+        self.floor().max(self.newest.map(Timestamp::next))
     }
-}
-
-fn table_ended() -> RequestError {
-    RequestError::FeedChanged { reason: "the table was dropped or replaced".to_owned() }
 }
 
 fn no_feed(name: &str, start: &Start) -> RequestError {

@@ -8,7 +8,7 @@ use breccia_router::{Consistency, LocalError};
 use breccia_shard::ReadError;
 use breccia_shard::changes::read::{PageRequest, ShardPage};
 use breccia_shard::changes::wire::{FeedRead, FeedRequest};
-use breccia_types::ShardId;
+use breccia_types::{ShardId, Timestamp};
 use bytes::Bytes;
 
 use crate::feeds::WAIT_MAX;
@@ -50,6 +50,7 @@ impl LocalExecutor {
         request: &PageRequest,
     ) -> Result<ShardPage, LocalError> {
         let permit = self.read_limits.enter_log().await;
+        let watermark = request.is_by_commit.then(|| watermark(found, request));
         let (shard, owned, clock) = (found.clone(), request.clone(), Arc::clone(&self.clock));
         let reading = tokio::task::spawn_blocking(move || {
             let engine = shard.data.engine();
@@ -63,6 +64,16 @@ impl LocalExecutor {
             error => malformed(error),
         })?;
         permit.finish(page.bytes());
-        Ok(page)
+        Ok(ShardPage { watermark, ..page })
     }
+}
+
+/// Returns the [watermark](ShardPage::watermark) for a page that is read after this call.
+///
+/// The order matters. A part that was prepared before `applied` is still in the lock table, or was
+/// finished before the page is read. Any other part commits after `applied`.
+fn watermark(found: &LocalShard, request: &PageRequest) -> Timestamp {
+    let applied = found.data.feeds.applied();
+    let oldest = request.oldest_prepare(&found.data.locks().read());
+    oldest.map_or(applied, |oldest| oldest.min(applied))
 }

@@ -3,6 +3,7 @@
 
 mod edits;
 mod faults;
+mod feeds;
 mod locks;
 mod tables;
 

@@ -19,6 +19,7 @@ use super::record::{self, Record, Recorded, Sequence};
 use crate::applied::read_applied;
 use crate::rules::installed_revision;
 use crate::service::ReadError;
+use crate::transactions::{LockTable, Part};
 
 /// The size after which a page ends with the current command, in bytes.
 pub const PAGE_BYTES: usize = 128 << 10;
@@ -87,6 +88,8 @@ pub struct PageRequest {
     pub slots: RangeInclusive<u16>,
     /// The consumer's position in these slots.
     pub position: Position,
+    /// Whether each change has the timestamp of its commit, instead of that of its command.
+    pub is_by_commit: bool,
 }
 
 /// The response to a [`PageRequest`].
@@ -98,6 +101,9 @@ pub struct ShardPage {
     pub position: Position,
     /// All changes that the shard had committed have earlier timestamps than this.
     pub end: Timestamp,
+    /// No change from `end` on, now or in the future, has an earlier commit timestamp than this.
+    /// The leader adds it if the request [is by commit](PageRequest::is_by_commit).
+    pub watermark: Option<Timestamp>,
 }
 
 impl ShardPage {
@@ -166,7 +172,18 @@ impl PageRequest {
         if unread.is_none() && position.copied != Copied::All {
             position.copied = self.copy_rows(shard, (&feed, end.at), clock(), &mut page)?;
         }
-        Ok(ShardPage { changes: page.changes, position, end: end.at })
+        Ok(ShardPage { changes: page.changes, position, end: end.at, watermark: None })
+    }
+
+    /// Returns when the oldest part that writes to a requested key was prepared. Its transaction
+    /// commits after that, but perhaps long before the part is finished.
+    #[must_use]
+    pub fn oldest_prepare(&self, locks: &LockTable) -> Option<Timestamp> {
+        let is_requested = |part: &&Part| {
+            part.writes()
+                .any(|(table, key, _)| table == self.table.id && key.starts_with(&self.prefix))
+        };
+        locks.parts().filter(is_requested).map(|part| part.prepared_at).min()
     }
 
     fn missing_feed(&self, id: ShardId, shard: &dyn Reader) -> Result<ReadError, StoreError> {
@@ -213,7 +230,8 @@ impl PageRequest {
                 _ => 0,
             };
             let event = self.event_of(&record)?.filter(|event| self.position.copied.needs(event));
-            page.add(bytes, event.map(|event| Change { at: record.sequence.at, event }));
+            let at = if self.is_by_commit { record.decided_at } else { record.sequence.at };
+            page.add(bytes, event.map(|event| Change { at, event }));
             Ok(ControlFlow::Continue(()))
         })?;
         if let Some(at) = switched_at.map(instant::show) {
@@ -347,6 +365,7 @@ mod tests {
             prefix: Bytes::new(),
             slots: 0..=0,
             position: Position { next: None, copied: Copied::All },
+            is_by_commit: false,
         };
         let read = |idle| request.read((id, shard.as_ref()), || timestamp.saturating_add(idle));
         assert_eq!(read(retention / 2).expect("reads").end, timestamp);

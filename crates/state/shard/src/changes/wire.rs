@@ -15,6 +15,7 @@ use crate::kv::codec::{put_row, take_row};
 const VERSION: u8 = 1;
 const WAIT: u8 = 1;
 const PAGE: u8 = 2;
+const PAGE_BY_COMMIT: u8 = 3;
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
@@ -65,8 +66,9 @@ impl FeedRequest {
                     to.put_varint(u64::from(table.get()));
                     put_timestamp(to, *seen);
                 }
-                FeedRead::Page(PageRequest { table, feed, prefix, slots, position }) => {
-                    to.put_u8(PAGE);
+                FeedRead::Page(request) => {
+                    let PageRequest { table, feed, prefix, slots, position, .. } = request;
+                    to.put_u8(if request.is_by_commit { PAGE_BY_COMMIT } else { PAGE });
                     table.put(to);
                     to.put_varint(*feed);
                     to.put_bytes(prefix);
@@ -89,12 +91,13 @@ impl FeedRequest {
                     table: TableId::new(from.take_number()?),
                     seen: take_timestamp(from)?,
                 },
-                PAGE => FeedRead::Page(PageRequest {
+                tag @ (PAGE | PAGE_BY_COMMIT) => FeedRead::Page(PageRequest {
                     table: TableView::take(from)?,
                     feed: from.take_varint()?,
                     prefix: from.take_bytes()?,
                     slots: take_slots(from)?,
                     position: Position::take(from, Timestamp::from_micros(0))?,
+                    is_by_commit: tag == PAGE_BY_COMMIT,
                 }),
                 tag => return Err(from.unknown("read of a feed", tag)),
             };
@@ -129,6 +132,10 @@ impl ShardPage {
             to.put_many(&self.changes, put_change);
             self.position.put(to, Timestamp::from_micros(0));
             put_timestamp(to, self.end);
+            // Nodes of 0.4.0 never ask for a watermark, and would reject a further byte.
+            if let Some(watermark) = self.watermark {
+                put_timestamp(to, watermark);
+            }
         })
     }
 
@@ -142,6 +149,7 @@ impl ShardPage {
                 changes: from.take_many(4, take_change)?,
                 position: Position::take(from, Timestamp::from_micros(0))?,
                 end: take_timestamp(from)?,
+                watermark: (from.remaining() > 0).then(|| take_timestamp(from)).transpose()?,
             })
         })
     }

@@ -32,8 +32,8 @@ impl Changes for App {
 }
 
 async fn follow(app: App, request: Request<v1::FollowRequest>) -> Result<Messages<v1::ChangePage>> {
-    let (metadata, extensions, v1::FollowRequest { table, prefix, part, start }) =
-        request.into_parts();
+    let (metadata, extensions, message) = request.into_parts();
+    let v1::FollowRequest { table, prefix, part, start, whole_transactions } = message;
     let part = if part.is_empty() { Part::ALL } else { part.parse()? };
     let start = match start {
         None => Start::Now,
@@ -44,19 +44,29 @@ async fn follow(app: App, request: Request<v1::FollowRequest>) -> Result<Message
             return Err(wire::invalid("initial", "it must be true if it is set"));
         }
     };
-    let reader = app.node.feeds().open(&table, prefix, part, start).await?;
+    let mut reader = app.node.feeds().open(&table, prefix, part, start).await?;
+    if whole_transactions {
+        reader.whole_transactions()?;
+    }
     let formats = row_formats(&app, reader.table(), &metadata).await?;
     let bounds = (Deadline::of(&extensions), RequestMemory::account_of(&extensions, &app));
-    let pages = changes::stream(&app, reader, bounds, move |table, it| page((&formats, table), it));
+    let pages = changes::stream(&app, reader, bounds, move |table, it| {
+        page((&formats, table), it, whole_transactions)
+    });
     Ok(pages.map_err(|error| status_of(&error)).boxed())
 }
 
-fn page(on: (&RowFormats, &Table), page: ChangePage) -> Result<v1::ChangePage> {
+fn page(
+    on: (&RowFormats, &Table),
+    page: ChangePage,
+    whole_transactions: bool,
+) -> Result<v1::ChangePage> {
     Ok(v1::ChangePage {
         changes: page.changes.into_iter().map(|it| change(on, it)).collect::<Result<_>>()?,
         cursor: page.cursor,
         caught_up: page.is_caught_up,
         complete_until_micros: page.complete_until.map(Timestamp::as_micros),
+        whole_transactions,
     })
 }
 

@@ -38,6 +38,8 @@ pub(super) struct ChangesParams {
     #[serde(default)]
     initial: bool,
     #[serde(default)]
+    whole_transactions: bool,
+    #[serde(default)]
     wait_ms: u64,
 }
 
@@ -129,6 +131,9 @@ async fn read(
     let part = params.part.map_or(Ok(Part::ALL), |part| part.parse())?;
     let is_resumed = matches!(start, Start::After(_));
     let mut reader = app.node.feeds().open(table, prefix, part, start).await?;
+    if params.whole_transactions {
+        reader.whole_transactions()?;
+    }
     let formats = app.node.row_formats().clone();
     if !accepts(headers, NDJSON) {
         let start_cursor = (!is_resumed).then(|| reader.cursor());
