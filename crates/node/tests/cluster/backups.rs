@@ -278,6 +278,9 @@ async fn a_backup_after_damage_in_the_store_can_be_restored_and_doctor_reports_t
     let chosen = NodeConfig { backups: Some(config.clone()), ..single(data.path()) };
     let node = Node::open(chosen).await.expect("opens");
     fill(&node).await;
+    // RocksDB rewrites each newly flushed file once, when any snapshot is released. If that happened
+    // just before the damage, no backup would need a damaged piece.
+    node.statistics().compact_table("filled", b"", None).await.expect("compacts");
     wait_until("a backup reuses the files of the previous one", async || {
         back_up(&node).await.expect("completes").new_bytes < FILL_BYTES / 20
     })
