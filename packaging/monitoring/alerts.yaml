@@ -159,6 +159,13 @@ groups:
           summary: A transaction on {{ $labels.instance }} has been unfinished for a minute
           description: Run `breccia doctor`, and bring back the shard that the transaction waits for.
 
+      - alert: BrecciaSnapshotOld
+        expr: max by (job) (breccia_read_snapshot_oldest_seconds) > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: A snapshot has been held for an hour, and retains disk space
+          description: Unless a dump or an export is running, end the client's open transaction or cursor.
+
       - alert: BrecciaSplitBlocked
         expr: max by (job) (breccia_blocked_splits) > 0
         for: 5m

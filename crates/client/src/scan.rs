@@ -18,10 +18,12 @@ use tonic::{Response, Status, Streaming};
 
 use crate::call::{Attempts, Call};
 use crate::cluster::Cluster;
+use crate::code::Code;
 use crate::error::Error;
+use crate::failure::Failure;
 use crate::node::Node;
 use crate::request::{ReadOperation, Request};
-use crate::retry::READ_DEADLINE_MAX;
+use crate::retry::{READ_DEADLINE_MAX, broken_off};
 use crate::row::{Cursor, Page, Row, RowVersion};
 
 /// Reads rows in key order across all shards. Unless the scan asks for a snapshot, a row that is
@@ -240,6 +242,7 @@ impl<P: Part> Pages<P> {
     async fn next(&mut self) -> Result<Option<Page<P::Row>>, Error> {
         let cluster = Arc::clone(&self.cluster);
         let mut attempts = Attempts::new(&cluster, &self.call);
+        let mut cause = None;
         while let ControlFlow::Continue(message) = self.progress.next() {
             let (node, mut pages) = match self.open.take() {
                 Some(open) => open,
@@ -249,7 +252,7 @@ impl<P: Part> Pages<P> {
                     match attempts.within(&node, opened).await {
                         Ok(pages) => (node, pages.into_inner()),
                         Err(failure) => {
-                            attempts.failed(&node, failure).await?;
+                            attempts.failed(&node, self.explain(failure, &mut cause)?).await?;
                             continue;
                         }
                     }
@@ -262,11 +265,30 @@ impl<P: Part> Pages<P> {
                     self.open = Some((node, pages));
                     return Ok(page);
                 }
-                Err(failure) => attempts.failed(&node, failure).await?,
+                Err(failure) => attempts.failed(&node, self.explain(failure, &mut cause)?).await?,
             }
         }
         self.open = None;
         Ok(None)
+    }
+
+    /// Remembers why a node has interrupted the scan of a snapshot, and fails with that cause when
+    /// the attempt to resume is rejected. A table without transactions needs no snapshot, so its
+    /// scan does resume.
+    fn explain(&self, failure: Failure, cause: &mut Option<Status>) -> Result<Failure, Error> {
+        match &failure {
+            Failure::Refused { code: Code::ShardUnavailable, status, .. } if self.is_snapshot => {
+                cause.get_or_insert_with(|| status.clone());
+            }
+            Failure::Refused { code: Code::InvalidArgument, .. }
+                if !self.progress.message.cursor.is_empty()
+                    && let Some(status) = cause.take() =>
+            {
+                return Err(broken_off(status));
+            }
+            _ => {}
+        }
+        Ok(failure)
     }
 
     /// The deadline is sent as a timeout for each page, because a node would apply a gRPC deadline

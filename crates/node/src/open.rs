@@ -34,6 +34,7 @@ use crate::recovery::bans;
 use crate::shared::NodeShared;
 use crate::storage::databases::{latest_timestamp, open_databases};
 use crate::storage::local::LocalShard;
+use crate::storage::space::Disk;
 use crate::{cluster, requests, storage};
 
 pub use self::error::OpenError;
@@ -135,6 +136,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         return Err(JoinError::Banned { node: databases.id }.into());
     }
     let data_dir = databases.directory.as_ref().map(|directory| directory.path.clone());
+    let disk = data_dir.is_some().then(|| Disk::new(data_dir.clone(), disk_reserve_bytes));
     let scratch = databases.open_scratch(config.query_disk_bytes);
 
     let options = cluster::Options {
@@ -170,8 +172,8 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
     let storage = storage::start(&shared.for_storage(), databases, options)?;
 
     let services = storage.options.services.clone();
-    let requests =
-        requests::start(&shared, requests::Options { threads, services, routes, reduce });
+    let options = requests::Options { threads, services, routes, reduce, disk };
+    let requests = requests::start(&shared, options);
 
     let cluster = cluster.start(&shared, &storage, &requests).await?;
 

@@ -49,7 +49,7 @@ fn lines(keys: std::ops::Range<usize>) -> String {
 }
 
 /// Starts an export of `t`, and calls `meanwhile` once it has written a line.
-fn export(folder: &Path, arguments: &[&str], meanwhile: impl FnOnce()) -> Said {
+pub(crate) fn export(folder: &Path, arguments: &[&str], meanwhile: impl FnOnce()) -> Said {
     let mut command = breccia(folder);
     command.args(["export", "t", "--rows-only"]).args(arguments);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());

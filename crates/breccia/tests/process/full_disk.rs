@@ -1,5 +1,6 @@
 //! Fills a node's disk, for real: a small one that the test mounts.
 
+mod snapshots;
 mod transient;
 
 use std::time::{Duration, Instant};

@@ -37,7 +37,7 @@ use crate::local::LocalError;
 use crate::route::Consistency;
 use crate::router::{Router, last_try};
 use gathered::{Gathered, Missed};
-pub use pinned::SNAPSHOT_LOST;
+pub use pinned::{SNAPSHOT_LOST, SNAPSHOT_TOO_OLD};
 use plan::{Task, branches};
 use search::Search;
 

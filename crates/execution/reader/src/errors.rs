@@ -1,6 +1,6 @@
 //! Gives the errors of requests their SQLSTATEs.
 
-use breccia_node::RequestContext;
+use breccia_node::{RequestContext, Snapshots};
 use breccia_postgres_values::{Error, SqlState};
 use breccia_types::{Actor, RequestError};
 
@@ -22,6 +22,10 @@ pub fn error_of(error: &RequestError) -> Error {
         }
         RequestError::LockTimeout { .. } if RequestContext::current().lock_timeout().is_some() => {
             lock_timeout()
+        }
+        RequestError::ShardUnavailable { reason, .. } if Snapshots::is_too_old(error) => {
+            let hint = "Run the transaction again. If this recurs, shorten it or free disk space.";
+            Error::new(SqlState::SNAPSHOT_TOO_OLD, reason.clone()).with_hint(hint)
         }
         // The usual text speaks of writes.
         RequestError::DeadlineExceeded => {

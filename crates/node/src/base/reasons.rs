@@ -1,6 +1,6 @@
 //! Hides why a node or a shard has failed from callers without the permission `observe`.
 
-use breccia_router::reduce::SNAPSHOT_LOST;
+use breccia_router::reduce::{SNAPSHOT_LOST, SNAPSHOT_TOO_OLD};
 use breccia_types::RequestError;
 
 /// Replaces the reason for a failure, which may name files, addresses and the state of disks.
@@ -16,8 +16,9 @@ pub(crate) enum Reasons {
 
 impl Reasons {
     pub(crate) fn filter(self, reason: &mut String) {
-        // A query recognizes a lost snapshot by its reason, and then starts again.
-        if self == Self::Hidden && !reason.starts_with(SNAPSHOT_LOST) {
+        // A query recognizes a lost or ended snapshot by its reason.
+        if self == Self::Hidden && !reason.starts_with(SNAPSHOT_LOST) && reason != SNAPSHOT_TOO_OLD
+        {
             REASON_HIDDEN.clone_into(reason);
         }
     }

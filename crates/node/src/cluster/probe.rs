@@ -42,6 +42,8 @@ pub(crate) struct Probe {
     pub(crate) backup: Option<u64>,
     /// The age of the oldest snapshot that a query is reading on the node, in seconds.
     pub(crate) longest_query_seconds: Option<u64>,
+    /// The time since the node last ended snapshots to free disk space, in seconds.
+    pub(crate) snapshots_ended_seconds: Option<u64>,
     /// The certificate that an operator has given the node.
     pub(crate) certificate: Option<CertificateStatus>,
     /// Whether the node is about to shut down.
@@ -73,10 +75,11 @@ impl Probe {
         let corrupt = shards.values().filter(|local| {
             local.data.health.quarantined().is_some() || local.data.health.damage().is_some()
         });
-        let longest_query = inner.requests.local_reducer.leases.longest_use();
+        let leases = &inner.requests.local_reducer.leases;
         Self {
             corrupt: corrupt.map(LocalShard::id).collect(),
-            longest_query_seconds: longest_query.map(|age| age.as_secs()),
+            longest_query_seconds: leases.longest_use().map(|age| age.as_secs()),
+            snapshots_ended_seconds: leases.ended().last_at.map(|at| at.elapsed().as_secs()),
             certificate: node.certificates.first_to_expire(),
             is_stopping: node.health.is_stopping(),
             diverged: diverged.map(LocalShard::id).collect(),

@@ -26,6 +26,7 @@ use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::passes::pass_findings;
 use crate::report::settings::setting_findings;
 use crate::report::shard_keys::shard_key_findings;
+use crate::report::snapshots::snapshot_findings;
 use crate::report::space::space_findings;
 use crate::report::status::{HUNG, NodeStatus, StrandedShard};
 use crate::report::storage::{read_only_advice, stall_finding};
@@ -106,6 +107,7 @@ impl ReportsHandle {
             findings.extend(link_findings(&overview, &probes));
             findings.extend(disk_findings(&overview, &probes));
             findings.extend(log_findings(&overview, &probes));
+            findings.extend(snapshot_findings(&overview, &probes));
             findings.extend(divergence_finding(&probes));
             // The level of a replica that is still empty says nothing about an upgrade.
             let upgrade =

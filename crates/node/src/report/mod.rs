@@ -16,6 +16,7 @@ mod services;
 mod serving;
 mod settings;
 mod shard_keys;
+pub(crate) mod snapshots;
 mod space;
 pub mod status;
 mod storage;

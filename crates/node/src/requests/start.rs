@@ -11,15 +11,19 @@ use super::reduce::LocalReducer;
 use super::route::{LocalRoutes, Routes};
 use super::selections::{FollowerReads, RecentTables};
 use super::snapshots::leases::Leases;
+use super::snapshots::space::SpaceGuard;
 use crate::config::ReduceConfig;
 use crate::cut::gate::Gate;
 use crate::shared::NodeShared;
+use crate::storage::space::Disk;
 
 pub(crate) struct Options {
     pub(crate) threads: usize,
     pub(crate) services: Services,
     pub(crate) routes: Routes,
     pub(crate) reduce: ReduceConfig,
+    /// `None` for a node that keeps its data in memory.
+    pub(crate) disk: Option<Disk>,
 }
 
 pub(crate) struct Handle {
@@ -58,6 +62,15 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
     let threads = threads.unwrap_or(options.threads);
     let leases = Arc::new(Leases::new(shared.id, shared.tasks.stop.clone()));
     shared.tasks.spawn("snapshot-leases", Arc::clone(&leases).keep_expiring());
+    if let Some(disk) = options.disk {
+        let guard = SpaceGuard {
+            leases: Arc::clone(&leases),
+            disk,
+            shards: Arc::clone(&shared.shards),
+            clock: Arc::clone(&shared.clock),
+        };
+        shared.tasks.spawn("snapshot-space", guard.run(shared.tasks.stop.clone()));
+    }
     let local_reducer = LocalReducer::new(local.clone(), reductions, threads, leases);
     let reducer = Reducer::new(router.clone(), Arc::new(local_reducer.clone()), fan_in);
     let gate = Gate { view: Arc::clone(&shared.view), reducer: reducer.clone() };

@@ -1,4 +1,4 @@
-//! The disk space that backups and drills may use without endangering writes.
+//! The disk space that backups, drills and snapshots may use without endangering writes.
 
 use std::fs;
 use std::io;

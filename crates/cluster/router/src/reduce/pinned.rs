@@ -14,6 +14,10 @@ use super::{Reduced, Reducer, Work, late};
 /// How the reason of a [`RequestError::ShardUnavailable`] starts if a snapshot cannot be read.
 pub const SNAPSHOT_LOST: &str = "the snapshot that the query was reading is lost";
 
+/// The reason of a [`RequestError::ShardUnavailable`] if a node has ended a snapshot on purpose.
+pub const SNAPSHOT_TOO_OLD: &str =
+    "snapshot too old: a node has ended it, because its disk is nearly full";
+
 /// How long a node that fails is retried, for example while its connection is reestablished.
 const RETRIED_FOR: Duration = Duration::from_secs(2);
 
@@ -23,6 +27,7 @@ impl Reducer {
     ///
     /// # Errors
     /// As [`Reducer::reduce`]. If a node keeps failing, the reason starts with [`SNAPSHOT_LOST`].
+    /// A node that reports [`SNAPSHOT_TOO_OLD`] is not retried.
     pub async fn reduce_pinned(
         &self,
         mut holders: BTreeMap<ShardId, NodeId>,
@@ -38,6 +43,10 @@ impl Reducer {
             let others = tasks.into_iter().map(|(node, shards)| Task { node, shards }).collect();
             let mut gathered = inner.carry_out(own, others, work).await?;
             holders.retain(|shard, _| !gathered.covered.contains(shard));
+            if let Some(ended) = gathered.missed.iter().find(|it| it.reason == SNAPSHOT_TOO_OLD) {
+                let reason = SNAPSHOT_TOO_OLD.to_owned();
+                return Err(RequestError::ShardUnavailable { shard: ended.shard, reason });
+            }
             match gathered.missed.drain(..).find(|missed| missed.reason != late()) {
                 None => failing_since = None,
                 Some(Missed { shard, reason, .. }) => {

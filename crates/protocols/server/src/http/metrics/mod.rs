@@ -9,6 +9,7 @@ mod passes;
 mod process;
 mod requests;
 mod services;
+mod snapshots;
 mod transactions;
 
 use std::fmt;
@@ -50,6 +51,7 @@ impl Metrics {
         registry.register_collector(Box::new(NodeCollector::new(node.clone())));
         registry.register_collector(Box::new(indexes::IndexesCollector(node.clone())));
         registry.register_collector(Box::new(passes::PassesCollector(node.clone())));
+        registry.register_collector(Box::new(snapshots::SnapshotsCollector(node.clone())));
         registry.register_collector(Box::new(transactions::TransactionsCollector(node.clone())));
         registry.register_collector(Box::new(ServicesCollector(node.clone(), services)));
         for other in others {

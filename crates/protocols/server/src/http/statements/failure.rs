@@ -31,7 +31,7 @@ impl StatementFailure {
             "42501" => (Code::PermissionDenied, Http::FORBIDDEN, "not-permitted", Fix),
             "23505" | "42P07" => (Code::AlreadyExists, Http::CONFLICT, FAILED, Fix),
             // A non-atomic statement may have changed rows, so it must not invite a retry.
-            "40001" | "53000" | "55P03" if !is_non_atomic => {
+            "40001" | "53000" | "55P03" | "72000" if !is_non_atomic => {
                 (Code::Unavailable, Http::SERVICE_UNAVAILABLE, FAILED, Retry)
             }
             "57P01" if !is_non_atomic => {
