@@ -9,6 +9,7 @@ mod groups;
 mod join;
 mod partitions;
 mod slices;
+mod sort;
 mod window;
 
 use std::any::Any;
@@ -20,6 +21,7 @@ use datafusion::arrow::array::{Array, RecordBatch, RecordBatchOptions};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::execution::TaskContext;
+use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::filter::FilterExec;
@@ -35,11 +37,13 @@ use datafusion::physical_plan::{
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 
-use crate::memory::{Account, scratch};
+use crate::memory::{Account, Pool, scratch};
+use crate::spill::Disk;
 use crate::{session, widths};
 use groups::Groups;
 use join::Join;
 use slices::Cost;
+use sort::Sort;
 use window::Window;
 
 /// Operators that allocate no batches, or account for them themselves.
@@ -105,6 +109,19 @@ pub(crate) fn account_of(context: &TaskContext) -> Result<Arc<Account>> {
     account.ok_or_else(|| internal_datafusion_err!("the query has no memory account"))
 }
 
+fn pool_of(context: &TaskContext) -> Result<Arc<Pool>> {
+    let pool = context.session_config().get_extension();
+    pool.ok_or_else(|| internal_datafusion_err!("the query has no memory pool"))
+}
+
+/// The context for an operator over rows for which the pool has already had room. It is not refused
+/// memory that other operators have taken since, because it could no longer spill.
+fn admitted(context: &TaskContext) -> Result<Arc<TaskContext>> {
+    let memory_pool = pool_of(context)?.admitting();
+    let runtime = RuntimeEnv { memory_pool, ..RuntimeEnv::clone(&context.runtime_env()) };
+    Ok(session::context_with(context.session_config().clone(), Arc::new(runtime)))
+}
+
 /// How a running operator receives its input. The guards of its children find this in their context.
 enum Intake {
     Plain,
@@ -138,11 +155,18 @@ struct Guard {
     /// The state that the partitions of a join share.
     join: Option<Arc<Join>>,
     groups: Option<Arc<Groups>>,
+    sort: Option<Arc<Sort>>,
 }
 
 impl Guard {
     fn around(inner: Arc<dyn ExecutionPlan>, position: usize) -> Arc<dyn ExecutionPlan> {
-        Arc::new(Self { join: Join::of(&inner), groups: Groups::of(&inner), inner, position })
+        Arc::new(Self {
+            join: Join::of(&inner),
+            groups: Groups::of(&inner),
+            sort: Sort::of(&inner),
+            inner,
+            position,
+        })
     }
 
     fn start(
@@ -157,6 +181,11 @@ impl Guard {
         }
         if let Some(groups) = &self.groups {
             return Arc::clone(groups).start(with(Intake::Plain));
+        }
+        if let Some(sort) = &self.sort
+            && let Some(disk) = context.session_config().get_extension::<Disk>()
+        {
+            return Arc::clone(sort).start(partition, disk, with(Intake::Plain));
         }
         if let Some(coalesce) = self.inner.downcast_ref::<CoalescePartitionsExec>() {
             let rows = merged(coalesce.input(), &with(Intake::Plain))?;
@@ -232,7 +261,8 @@ impl ExecutionPlan for Guard {
     fn metrics(&self) -> Option<MetricsSet> {
         let of_groups = self.groups.as_ref().map(|groups| groups.metrics());
         let of_join = || self.join.as_ref().and_then(|join| join.metrics());
-        of_groups.or_else(of_join).or_else(|| self.inner.metrics())
+        let of_sort = || self.sort.as_ref().map(|sort| sort.metrics());
+        of_groups.or_else(of_join).or_else(of_sort).or_else(|| self.inner.metrics())
     }
 
     fn apply_expressions(

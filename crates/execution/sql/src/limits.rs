@@ -22,6 +22,8 @@ pub(crate) const RESULT_BATCH_BYTES: usize = 1 << 20;
 pub(crate) const SLICE_BYTES: usize = 8 << 20;
 /// Bytes that an output batch of a join should have.
 pub(crate) const JOIN_BATCH_BYTES: usize = 2 << 20;
+/// The maximum number of sorted files that are merged at once, each of which is open meanwhile.
+pub(crate) const MERGED_FILES_MAX: usize = 32;
 /// Rows that are gathered at once. A stage that may return more is gathered in pages.
 pub(crate) const ROWS_AT_ONCE_MAX: usize = 1_000;
 /// Shards that are paged through at the same time.
@@ -111,6 +113,7 @@ pub(crate) const LOOKUP_ENTRIES_MAX: usize = 65_536;
 pub struct Limits {
     /// Bytes that the sorts, joins and aggregations of one query may use on the node that received
     /// it. A query that needs more spills to disk, or fails if the node has no disk for queries.
+    /// With a disk, each operator can get a small share even if the others have used all of this.
     pub memory_bytes: usize,
     /// Queries that may compute their first rows at a time; the others wait. The same number may
     /// start to scan whole tables, and the same number may sort or join them. A query whose rows

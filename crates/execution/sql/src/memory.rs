@@ -22,6 +22,7 @@ use crate::limits::{Limits, MEMORY_WAIT_MAX, PAGE_BYTES, PAGE_BYTES_MIN};
 use crate::per_node::PerNode;
 use ledger::Ledger;
 pub(crate) use ledger::{Refusal, Role};
+pub(crate) use pool::Pool;
 
 /// How often a waiting request tries again. Results become eligible for cancellation through the
 /// passage of time alone, so there is no event to wait for.

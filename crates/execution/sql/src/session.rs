@@ -139,9 +139,9 @@ pub(crate) fn context(
     limit: usize,
     disk: Option<&Arc<Disk>>,
 ) -> Result<Arc<TaskContext>> {
-    let memory_pool = account.pool(limit, disk.is_some());
-    let mut runtime = RuntimeEnv { memory_pool, ..shared_runtime()? };
-    let mut config = config.clone().with_extension(Arc::clone(account));
+    let pool = account.pool(limit, disk.is_some());
+    let mut runtime = RuntimeEnv { memory_pool: Arc::clone(&pool) as _, ..shared_runtime()? };
+    let mut config = config.clone().with_extension(Arc::clone(account)).with_extension(pool);
     if let Some(disk) = disk {
         runtime.disk_manager = disk.manager()?;
         let for_merging = config.options().execution.sort_spill_reservation_bytes.min(limit / 16);

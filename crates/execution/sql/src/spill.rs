@@ -11,10 +11,10 @@ use datafusion::common::Result;
 use datafusion::execution::{DiskManager, SpillFile, SpillWriter, TempFileFactory};
 use futures::stream::{self, Stream};
 
+use crate::limits::MERGED_FILES_MAX;
+
 /// Bytes that are written, or read, at a time.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The maximum number of sorted files that are merged at once, each of which is open meanwhile.
-const MERGED_FILES_MAX: usize = 32;
 
 /// The disk space for the spilled rows of all queries on a node.
 #[derive(Debug)]

@@ -34,12 +34,19 @@ pub(super) type Keys = [Arc<dyn PhysicalExpr>];
 
 /// The files of one input while they are written.
 pub(super) struct Partitions<'a> {
-    files: Vec<(Partition, Option<StreamWriter<BufWriter<Spill>>>)>,
+    files: Vec<PartitionWriter>,
     keys: &'a Keys,
     /// How many times these rows have been divided before.
     depth: u32,
     /// Whether rows with a null key match nothing, so that they can go to any file.
     spreads_nulls: bool,
+}
+
+/// One file while it is written.
+pub(super) struct PartitionWriter {
+    partition: Partition,
+    /// `None` until the file has rows.
+    writer: Option<StreamWriter<BufWriter<Spill>>>,
 }
 
 /// The rows of one file.
@@ -57,9 +64,8 @@ impl<'a> Partitions<'a> {
         depth: u32,
         spreads_nulls: bool,
     ) -> Self {
-        let empty =
-            |_| (Partition { schema: Arc::clone(schema), file: disk.file(), rows: 0 }, None);
-        Self { files: (0..FILES).map(empty).collect(), keys, depth, spreads_nulls }
+        let files = (0..FILES).map(|_| PartitionWriter::new(disk, schema)).collect();
+        Self { files, keys, depth, spreads_nulls }
     }
 
     pub(super) fn add(&mut self, batch: &RecordBatch) -> Result<()> {
@@ -75,29 +81,44 @@ impl<'a> Partitions<'a> {
                 .into_iter()
                 .for_each(|it| it.push(row));
         }
-        for ((partition, writer), rows) in self.files.iter_mut().zip(rows) {
-            if rows.is_empty() {
-                continue;
+        for (file, rows) in self.files.iter_mut().zip(rows) {
+            if !rows.is_empty() {
+                file.write(take_record_batch(batch, &UInt32Array::from(rows))?)?;
             }
-            partition.rows += rows.len();
-            let writer = match writer {
-                Some(writer) => writer,
-                none => {
-                    none.insert(StreamWriter::try_new(partition.file.writer(), &partition.schema)?)
-                }
-            };
-            writer.write(&compact(take_record_batch(batch, &UInt32Array::from(rows))?)?)?;
         }
         Ok(())
     }
 
     pub(super) fn finish(self) -> Result<Vec<Partition>> {
-        let finish = |(partition, writer): (Partition, Option<StreamWriter<_>>)| {
-            writer.map(|mut writer| writer.finish()).transpose()?;
-            Ok(partition)
-        };
-        self.files.into_iter().map(finish).collect()
+        self.files.into_iter().map(PartitionWriter::finish).collect()
     }
+}
+
+impl PartitionWriter {
+    pub(super) fn new(disk: &Disk, schema: &SchemaRef) -> Self {
+        let partition = Partition { schema: Arc::clone(schema), file: disk.file(), rows: 0 };
+        Self { partition, writer: None }
+    }
+
+    pub(super) fn write(&mut self, batch: RecordBatch) -> Result<()> {
+        let Partition { schema, file, rows } = &mut self.partition;
+        *rows += batch.num_rows();
+        let writer = match &mut self.writer {
+            Some(writer) => writer,
+            none => none.insert(StreamWriter::try_new(file.writer(), schema)?),
+        };
+        Ok(writer.write(&compact(batch)?)?)
+    }
+
+    pub(super) fn finish(self) -> Result<Partition> {
+        self.writer.map(|mut writer| writer.finish()).transpose()?;
+        Ok(self.partition)
+    }
+}
+
+/// Returns these rows of a batch in buffers of their own.
+pub(super) fn copied(batch: &RecordBatch, rows: &dyn Array) -> Result<RecordBatch> {
+    compact(take_record_batch(batch, rows)?)
 }
 
 /// Drops the text that string views no longer refer to, which would be written to every file.

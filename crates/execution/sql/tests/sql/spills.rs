@@ -45,6 +45,52 @@ async fn sorts_groups_and_joins_spill_within_the_disk_budget_and_fail_clearly_be
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operators_that_spill_at_the_same_time_do_not_starve_each_other() {
+    let (node, data) = on_disk(4).await;
+    let row = |n: usize| json!({ "s": format!("{:x<150}", n * 7_919 % 27_011), "n": n });
+    loaded(&node, "t", "s:text n:integer", (0..30_000).map(row)).await;
+    let (short, ample) = (sql_with(&node, LIMITS), sql(&node));
+    for rows in [
+        // Two sorts side by side, below a window and an aggregation.
+        "select s, n % 3 as v from t except all select s, n % 3 from t where n % 9 > 0",
+        "select s, n % 3 as v from t intersect all select s, n % 3 from t where n % 9 > 0",
+        // Sorts above each other.
+        "select s, row_number() over (partition by s order by n) + rank() over (order by n % 7, s) \
+         * 3 + rank() over (order by n % 5, s) * 5 as v from t",
+        // An aggregation between two sorts.
+        "select s, rank() over (order by s, r) * r as v from (select r, max(s) as s from \
+         (select s, row_number() over (order by s, n) as r from t) group by r)",
+        // A join between three sorts.
+        "with r as not materialized (select s, row_number() over (order by s, n) as r from t) \
+         select a.s, row_number() over (order by b.r desc, a.r, b.s) * a.r as v \
+         from r a join r b on a.s = b.s",
+        // One batch of these rows exceeds the memory.
+        "select left(w, 150) as s, row_number() over (order by w, n) * n as v \
+         from (select repeat(s, 8) as w, n from t)",
+    ] {
+        let query = format!("select count(*), sum(v), min(s), max(s) from ({rows})");
+        let expected = text(&ample, &query).await.expect(&query);
+        assert_eq!(text(&short, &query).await, Ok(expected), "{query}");
+    }
+    wait_until("the files are removed", async || scratch_files(data.path()).is_empty()).await;
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sort_merges_its_files_in_several_passes_if_its_rows_are_wide() {
+    let (node, _data) = on_disk(1).await;
+    let row = |n: usize| json!({ "s": format!("{:03}", n * 7 % 100).repeat(100_000), "n": n });
+    loaded(&node, "t", "s:text n:integer", (0..100).map(row)).await;
+    let sql = sql_with(&node, LIMITS);
+    let query = "select n from t order by s";
+    let expected: Vec<_> = (0..100).map(|rank| (rank * 43 % 100).to_string()).collect();
+    assert_eq!(text(&sql, query).await, Ok(expected.join(" ")));
+    let plan = text(&sql, &format!("explain analyze {query}")).await;
+    assert!(plan.as_ref().is_ok_and(|plan| plan.contains("Spilled Bytes")), "{plan:?}");
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_window_over_two_joined_rows_does_not_reserve_a_full_batch() {
     let (node, _data) = on_disk(1).await;
     loaded(&node, "t", "n:integer", (0..2).map(|n| json!({ "n": n }))).await;

@@ -36,7 +36,7 @@ use parking_lot::Mutex;
 use super::build::{Bounded, Build, noting};
 use crate::estimate::estimate;
 use crate::guard::partitions::{DEPTH_MAX, HASH_ENTRY_BYTES, Partition, Partitions};
-use crate::guard::{Intake, merged};
+use crate::guard::{Intake, admitted, guarded, merged};
 use crate::leaf::{Leaf, Origin};
 use crate::pushdown::{Scanned, index_of, trace, with_sieves};
 use crate::sieve::Keys;
@@ -118,7 +118,8 @@ impl Adaptive {
         // The operators above may rely on the order of the right input.
         if let Some(order) = self.plan.output_ordering().filter(|_| !keeps_order) {
             let sort = SortExec::new(order.clone(), Started::leaf(rows, None));
-            rows = sort.with_fetch(self.plan.fetch()).execute(0, run.context)?;
+            let sort: Arc<dyn ExecutionPlan> = Arc::new(sort.with_fetch(self.plan.fetch()));
+            rows = guarded(&sort)?.execute(0, run.context)?;
         }
         let metrics = BaselineMetrics::new(&ExecutionPlanMetricsSet::new(), 0);
         Ok(Box::pin(LimitStream::new(rows, 0, self.plan.fetch(), metrics)))
@@ -293,6 +294,8 @@ impl Run {
         build: Build,
         probe: SendableRecordBatchStream,
     ) -> Result<SendableRecordBatchStream> {
+        let context =
+            if build.is_admitted { admitted(&self.context)? } else { Arc::clone(&self.context) };
         let Bounded { inputs: [build, probe], batch_rows, has_emitted } =
             Arc::new(build).bound(probe, &self.context).await?;
         // An outer join keeps the order of its probe side only if it knows that there is one.
@@ -304,7 +307,7 @@ impl Run {
         let planned = Arc::clone(&self.join.plan).replace_children(inputs.to_vec(), recompute)?;
         let planned = planned.with_fetch(None).unwrap_or(planned).reset_state()?;
         let operator = if self.is_swapped { swapped(&planned)? } else { planned };
-        let rows = operator.execute(0, Intake::Plain.context(&self.context, batch_rows))?;
+        let rows = operator.execute(0, Intake::Plain.context(&context, batch_rows))?;
         for metric in operator.metrics().iter().flat_map(MetricsSet::iter) {
             self.join.metrics.register(Arc::clone(metric));
         }

@@ -32,6 +32,8 @@ pub(super) struct Build {
     batches: Mutex<VecDeque<(RecordBatch, usize)>>,
     memory: MemoryReservation,
     rows: usize,
+    /// Whether the memory includes the hash table, so that the join is known to fit.
+    pub(super) is_admitted: bool,
     pub(super) widest: usize,
     /// An upper bound on the rows that one probe row matches.
     pub(super) matches: usize,
@@ -56,8 +58,15 @@ impl Build {
     ) -> Result<(Self, bool)> {
         let consumer = MemoryConsumer::new("JoinInput").with_can_spill(may_spill);
         let (memory, batches) = (consumer.register(context.memory_pool()), Mutex::default());
-        let mut build =
-            Self { schema: input.schema(), batches, memory, rows: 0, widest: 0, matches: 1 };
+        let mut build = Self {
+            schema: input.schema(),
+            batches,
+            memory,
+            rows: 0,
+            is_admitted: may_spill,
+            widest: 0,
+            matches: 1,
+        };
         let mut buckets = vec![0_u32; if keys.is_empty() { 0 } else { KEY_BUCKETS }];
         while let Some(batch) = input.try_next().await? {
             let mut bytes = widths::of_batch(&batch);
