@@ -119,9 +119,11 @@ impl Parser<'_> {
         if arguments.len() > 1 {
             return Ok(Kind::call(word, arguments));
         }
-        if let Some(pattern) = self.expr_after("similar")? {
-            self.expect("escape")?;
-            arguments.extend([pattern, self.expr()?]);
+        if self.peek() == "similar" {
+            return Err(self.unsupported("substring with a SIMILAR pattern").with_hint(
+                "Use a regular expression with the wanted part in parentheses: \
+                 substring('foobar' from '^f(o+b)ar$').",
+            ));
         } else if let Some(start) = self.expr_after("from")? {
             arguments.push(start);
             arguments.extend(self.expr_after("for")?);

@@ -221,6 +221,15 @@ async fn the_hint_for_a_null_character_in_json_has_a_condition_that_avoids_it() 
 }
 
 #[tokio::test]
+async fn the_hint_for_substring_with_a_similar_pattern_has_a_call_that_works() {
+    let node = node().await;
+    let query = r#"select substring('foobar' similar 'f#"o+b#"ar' escape '#')"#;
+    let error = crate::support::text(&sql(&node), query).await.unwrap_err();
+    let (_, call) = error.hint().unwrap().split_once(": ").unwrap();
+    assert_eq!(answer(&node, &format!("select {}", call.trim_end_matches('.'))).await, "oob");
+}
+
+#[tokio::test]
 async fn a_string_in_a_json_column_stays_a_string() {
     let node = node().await;
     let rows = [r#""1""#, "1", r#""a b""#, "null"].map(|json| format!(r#"{{"j":{json}}}"#));
