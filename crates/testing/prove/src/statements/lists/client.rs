@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
+use tokio::sync::Semaphore;
 
 use super::Level;
 use super::history::{Attempt, Ending, Isolation, Item, Key, Seen, Step, Tick};
@@ -17,6 +19,7 @@ use crate::statements::shared::{Check, DEADLINE, Shared};
 pub(super) const KEYS: i64 = 8;
 pub(super) const ROLES: [Role; 4] = [Role::Writer, Role::Writer, Role::Impatient, Role::Reader];
 const TRANSACTIONS_PER_CLIENT: usize = 4;
+const READS_PER_COMMIT: usize = 2;
 /// The longest time, in pauses, for which the last reader of a round leaves its transaction open.
 const LINGERING_PAUSES: u32 = 20;
 const APPEND: &str = "set length = l.length + 1, items = l.items || ' ' ||";
@@ -26,6 +29,8 @@ pub(super) struct Round {
     number: i64,
     clock: AtomicU64,
     history: Mutex<Vec<Attempt>>,
+    /// Gains a permit whenever a writer sends a commit.
+    commits: Semaphore,
 }
 
 pub(super) struct Client<'a> {
@@ -61,7 +66,13 @@ enum Operation {
 
 impl Round {
     pub(super) fn new(number: i64) -> Self {
-        Self { number, clock: AtomicU64::new(0), history: Mutex::default() }
+        let commits = Semaphore::new(0);
+        Self { number, clock: AtomicU64::new(0), history: Mutex::default(), commits }
+    }
+
+    /// Tells the auditor that the other clients have finished.
+    pub(super) fn close(&self) {
+        self.commits.close();
     }
 
     pub(super) fn into_history(self) -> Vec<Attempt> {
@@ -115,8 +126,24 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
-    /// Reads all lists, which reveals the order of their appends.
-    pub(super) async fn read_all(&mut self, round: &Round) -> Result<()> {
+    /// Reads all lists during commits, when a snapshot is hardest to take. A last read reveals the
+    /// order of all appends.
+    pub(super) async fn audit(&mut self, round: &Round) -> Result<()> {
+        let mut reads =
+            [Operation::Lookup, Operation::KeyRange, Operation::Scan, Operation::AnalyticalScan]
+                .map(|read| read(1));
+        while let Ok(permit) = round.commits.acquire().await {
+            permit.forget();
+            round.commits.forget_permits(usize::MAX);
+            reads.shuffle(&mut self.random);
+            for read in reads.into_iter().take(READS_PER_COMMIT) {
+                if self.level.isolation == Isolation::ReadCommitted {
+                    self.alone(round, read).await?;
+                } else {
+                    self.transaction(round, &[read], false).await?;
+                }
+            }
+        }
         while let Some(failure) = self.alone(round, Operation::KeyRange(1)).await? {
             self.shared.back_off(self.level.accepted, failure.into()).await?;
         }
@@ -125,8 +152,10 @@ impl<'a> Client<'a> {
 
     fn plan(&mut self, round: &Round) -> Vec<Operation> {
         let mut plan = Vec::new();
+        // At read committed, a transaction that only appends can commit despite other writers.
+        let is_blind = self.random.random_ratio(1, 3);
         for _ in 0..self.random.random_range(2..=4) {
-            let is_read = self.role == Role::Reader || self.random.random_ratio(2, 5);
+            let is_read = self.role == Role::Reader || (!is_blind && self.random.random());
             plan.push(if is_read { self.read(round) } else { self.write(round) });
         }
         plan
@@ -194,10 +223,11 @@ impl<'a> Client<'a> {
                 Err(failure) => result = Err(failure),
             }
         }
+        let has_appends = steps.iter().any(|step| !step.appends.is_empty());
         if result.is_ok() {
+            round.commits.add_permits(has_appends.into());
             result = self.end().await;
         }
-        let has_appends = steps.iter().any(|step| !step.appends.is_empty());
         self.count(plan, has_appends, &result);
         round.add(began, steps, &result);
         Ok(())

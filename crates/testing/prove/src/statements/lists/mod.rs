@@ -10,7 +10,8 @@ mod tests;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use futures::future::try_join_all;
+use futures::FutureExt;
+use futures::future::{try_join, try_join_all};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::task::spawn_blocking;
@@ -100,8 +101,8 @@ impl Level {
             let round = Round::new(number);
             let context = || format!("round {number} of {}", self.table);
             let running = try_join_all(clients.iter_mut().map(|client| client.run(&round)));
-            running.await.with_context(context)?;
-            auditor.read_all(&round).await.with_context(context)?;
+            let running = running.inspect(|_| round.close());
+            try_join(running, auditor.audit(&round)).await.with_context(context)?;
             let history = round.into_history();
             let checking = spawn_blocking(move || checker::check(&history, self.isolation));
             checking.await?.with_context(context)?;
