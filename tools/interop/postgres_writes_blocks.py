@@ -6,7 +6,7 @@ from dataclasses import replace
 from psycopg.pq import TransactionStatus
 
 from postgres_writes_statements import KEY_KINDS, Statements, names
-from sql_tree import Tree, clause, listed
+from sql_tree import Tree
 
 # The kind of the statements that start and end blocks and savepoints.
 CONTROL = "control"
@@ -15,8 +15,6 @@ CONTROL = "control"
 class Blocks(Statements):
     # The names of the open savepoints, which may repeat.
     savepoints: tuple[str, ...] = ()
-    # Whether the block's isolation level allows only reads by key.
-    is_by_key = False
 
     def choices(self) -> dict[Callable[[], Tree], int]:
         status = self.reference.status()
@@ -25,13 +23,12 @@ class Blocks(Statements):
         usual = super().choices()
         if status == TransactionStatus.IDLE:
             self.savepoints = ()
-            self.is_by_key = False
             return usual | {self.begin: 80}
         return {it: usual[it] for it in (self.insert, self.update, self.delete, self.copy)} | {
             self.select: 20,
             self.lock: 6,
-            self.query: 0 if self.is_by_key else 25,
-            self.second_table: 0 if self.is_by_key else 6,
+            self.query: 25,
+            self.second_table: 6,
             self.savepoint: 10 if self.savepoints else 50,
             self.roll_back_to: 8 if self.savepoints else 0,
             self.release: 4 if self.savepoints else 0,
@@ -39,8 +36,7 @@ class Blocks(Statements):
         }
 
     def begin(self) -> Tree:
-        self.is_by_key = bool(self.keys) and self.chance(0.15)
-        level = " isolation level `repeatable read;serializable`" if self.is_by_key else ""
+        level = " isolation level `repeatable read;serializable`" if self.chance(0.3) else ""
         return Tree(CONTROL, self.pick(f"begin{level}"))
 
     def end(self) -> Tree:
@@ -64,13 +60,6 @@ class Blocks(Statements):
         name = self.unwind()
         self.savepoints = self.savepoints[:-1]
         return Tree(CONTROL, f"release {name}")
-
-    def where(self) -> Tree:
-        if not self.is_by_key:
-            return super().where()
-        pairs = zip(self.keys, self.stored(self.keys), strict=True)
-        parts = [Tree("condition", f"{key.name} = {{}}", (value,)) for key, value in pairs]
-        return clause("by key", " where {}", listed(parts, " and "))
 
     def lock(self) -> Tree:
         text = self.pick("{} for `update;share;no key update of t1;key share nowait`")

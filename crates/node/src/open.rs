@@ -178,10 +178,9 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
     let cluster = cluster.start(&shared, &storage, &requests).await?;
 
     let redis = shared.view.table(REDIS_TABLE).map_err(|_| MetaError::NotFounded)?;
-    let (started, started_at) = (Instant::now(), shared.clock.now());
     Ok(NodeInner {
-        started,
-        started_at,
+        started: Instant::now(),
+        started_at: shared.clock.now(),
         transactions: requests::transactions::start(&shared, &requests),
         redis,
         shared,

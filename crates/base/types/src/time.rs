@@ -311,6 +311,12 @@ impl NodeClock {
         now
     }
 
+    /// Returns a time that is not before any horizon of which this node has heard, even indirectly.
+    #[must_use]
+    pub fn shared(&self) -> Timestamp {
+        Timestamp(self.shared.load(Ordering::SeqCst))
+    }
+
     /// Makes [`NodeClock::stamp`] add the time. All nodes must be able to read it.
     pub fn begin_sharing(&self) {
         if !self.is_sharing.load(Ordering::Relaxed) {

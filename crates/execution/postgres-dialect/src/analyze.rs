@@ -87,6 +87,12 @@ impl Analyzed {
         self.locking.as_ref().map(|locking| locking.statement)
     }
 
+    /// Whether running the query can do more than return rows.
+    #[must_use]
+    pub fn may_have_effects(&self) -> bool {
+        self.locking.is_some() || self.query.is_volatile()
+    }
+
     pub(crate) fn locked_tables(&self) -> Vec<u32> {
         self.locking.as_ref().map(|locking| locking.tables.clone()).unwrap_or_default()
     }

@@ -83,6 +83,8 @@ pub enum Command {
     CopyFrom(Arc<CopyFrom>),
     /// A statement that defines tables or indexes. Its names are resolved at each execution.
     Define(Arc<DdlSyntax>),
+    /// `set transaction snapshot`, with the identifier of an exported snapshot.
+    SetSnapshot(String),
     /// `prepare`, with a query or a write.
     Prepare {
         /// The name of the new statement.

@@ -1,8 +1,8 @@
 //! The rows that an open transaction has written, as its queries see them.
 //!
 //! A query ignores the stored rows that the transaction has changed, and the receiving node supplies
-//! the new ones. Above `read committed`, it supplies all rows. Queries add the stored values on which
-//! their results depend to the transaction's [`Reads`].
+//! the new ones. Above `read committed`, the stored rows are those of the transaction's snapshot.
+//! Queries add the stored values that the commit must guard to the transaction's [`Reads`].
 
 mod reads;
 
@@ -11,6 +11,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use breccia_lookup::KeySet;
+use breccia_node::TransactionSnapshot;
+use breccia_node::typed::TableNames;
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_schema::Schema;
 use breccia_types::kv::Row;
@@ -24,7 +26,9 @@ pub use self::reads::{Reads, Seen};
 pub struct Overlay {
     tables: Arc<BTreeMap<TableId, BTreeMap<Bytes, BufferedRow>>>,
     reads: Arc<Reads>,
-    is_repeatable: bool,
+    snapshot: Option<Arc<TransactionSnapshot>>,
+    /// The transaction's private copies, which no snapshot has.
+    names: Option<Arc<TableNames>>,
 }
 
 /// A row that a transaction has changed.
@@ -39,15 +43,50 @@ pub struct BufferedRow {
 }
 
 impl Overlay {
-    /// Chooses whether queries record all their reads, and so may read only by key.
-    pub const fn set_repeatable(&mut self, is_repeatable: bool) {
-        self.is_repeatable = is_repeatable;
+    /// Sets the snapshot that later queries read.
+    pub fn set_snapshot(&mut self, snapshot: Option<Arc<TransactionSnapshot>>) {
+        self.snapshot = snapshot;
     }
 
-    /// Whether the isolation level is above `read committed`.
+    /// Returns a view in which these names have private copies.
     #[must_use]
-    pub const fn is_repeatable(&self) -> bool {
-        self.is_repeatable
+    pub fn with_names(self, names: Option<Arc<TableNames>>) -> Self {
+        Self { names, ..self }
+    }
+
+    /// The snapshot of a transaction above `read committed`.
+    #[must_use]
+    pub const fn snapshot(&self) -> Option<&Arc<TransactionSnapshot>> {
+        self.snapshot.as_ref()
+    }
+
+    /// Returns the snapshot from which a table must be read, unless its present rows count.
+    #[must_use]
+    pub fn snapshot_of(&self, table: &Table) -> Option<&Arc<TransactionSnapshot>> {
+        let is_own = self.names.as_ref().is_some_and(|it| it.copy(&table.name) == Some(table.id));
+        self.snapshot.as_ref().filter(|_| !is_own)
+    }
+
+    /// Like [`Overlay::snapshot_of`], for a read that is planned for a revision of the schema.
+    ///
+    /// # Errors
+    /// 40001 if the snapshot does not have that table with that schema.
+    pub fn checked_snapshot_of(
+        &self,
+        table: &Table,
+        revision: Option<u64>,
+    ) -> Result<Option<&Arc<TransactionSnapshot>>> {
+        let snapshot = self.snapshot_of(table);
+        if snapshot.is_none_or(|it| it.has(table, revision)) {
+            return Ok(snapshot);
+        }
+        let message = format!(
+            "could not serialize access because \"{}\" was created, altered or replaced after the \
+             transaction took its snapshot",
+            table.name
+        );
+        Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
+            .with_hint("Retry the transaction."))
     }
 
     /// The stored values that the commit must guard.
@@ -81,9 +120,9 @@ impl Overlay {
         }
     }
 
-    /// Whether the shards alone cannot serve a read of these keys.
+    /// Whether the transaction has written any of these keys.
     pub fn affects(&self, table: TableId, keys: &KeySet) -> bool {
-        self.is_repeatable || self.within(table, keys).next().is_some()
+        self.within(table, keys).next().is_some()
     }
 
     /// Records that a query, planned for `schema`, depends on the value of a buffered row.
@@ -108,7 +147,7 @@ impl Overlay {
     pub fn lock(&self, table: TableId, key: &str, value: &str) -> Result<()> {
         let table = self.reads.note_locked(table).ok_or_else(table_changed)?;
         // Other rows were recorded when this node supplied them.
-        if self.is_repeatable || self.get(table.id, key.as_bytes()).is_some() {
+        if self.get(table.id, key.as_bytes()).is_some() {
             return Ok(());
         }
         let value = Bytes::copy_from_slice(value.as_bytes());

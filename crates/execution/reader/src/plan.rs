@@ -255,7 +255,6 @@ fn written_rows<'o>(
     let within = |keys: &KeySet| Vec::from_iter(overlay.within(table, keys).take(ROWS_MAX + 1));
     let rows = match route {
         Route::Keys(keys) => keys.iter().filter_map(|key| overlay.entry(table, key)).collect(),
-        _ if overlay.is_repeatable() => return Err(Retreat::Unsupported),
         Route::Unique(_) => within(&KeySet::all()),
         Route::Ranges(keys, _) | Route::Index(keys, _) => within(keys),
     };

@@ -3,7 +3,6 @@
 //! Each round reads the present states of its shards. If these do not form one snapshot with those
 //! of earlier rounds, all reads are repeated in one round, and then over pinned states.
 
-mod repeatable;
 mod snapshot;
 mod unique;
 
@@ -12,7 +11,7 @@ use std::time::Duration;
 
 use breccia_lookup::limits::{SELECTED_BYTES_MAX, SELECTED_ROWS_MAX};
 use breccia_lookup::{Refusal, Request, Selected, Selection, Stamp};
-use breccia_node::{Moment, Node};
+use breccia_node::{Moment, Node, TransactionSnapshot};
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::reading::{
     Access, BYTES_MAX, Fetching, LockedRow, Path, ROWS_MAX, Read, Reader, Retreat,
@@ -61,6 +60,8 @@ struct NodeReader {
     /// The entries of the unique values for which the present answers have no row.
     absences: Vec<Entries>,
     consistent: Consistent,
+    /// The snapshot of a transaction above `read committed`.
+    snapshot: Option<Arc<TransactionSnapshot>>,
     /// Whether a shard has changed between rounds, which is then likely to recur.
     is_contended: bool,
     uses_entries: bool,
@@ -73,8 +74,20 @@ struct NodeReader {
 #[must_use]
 pub fn open(node: Node, tables: &[Arc<UserTable>], options: Options) -> Option<Box<dyn Reader>> {
     node.cluster().is_upgraded().then_some(())?;
+    let resolved = tables.iter().map(|table| resolve(&node, table)).collect::<Option<Vec<_>>>()?;
+    let mut snapshot = None;
+    if let Some(overlay) = &options.overlay {
+        for (at, ((table, _), described)) in resolved.iter().zip(tables).enumerate() {
+            let revision = described.schema.as_ref().map(|schema| schema.revision);
+            let own = overlay.checked_snapshot_of(table, revision).ok()?;
+            // One request cannot read both a snapshot and a private copy.
+            (at == 0 || own.is_some() == snapshot.is_some()).then_some(())?;
+            snapshot = own.cloned();
+        }
+    }
     Some(Box::new(NodeReader {
-        tables: tables.iter().map(|table| resolve(&node, table)).collect::<Option<_>>()?,
+        tables: resolved,
+        snapshot,
         stamps: Vec::new(),
         unavailable: Vec::new(),
         absences: Vec::new(),
@@ -165,34 +178,30 @@ impl NodeReader {
     async fn round(&mut self, reads: &mut [Read]) -> Result<bool, Retreat> {
         let mut plans = self.plan(reads)?;
         // The rarer cases are boxed, so that the future of every read does not grow.
-        if self.options.overlay.as_ref().is_some_and(Overlay::is_repeatable) {
-            Box::pin(self.read_repeatably(&mut plans)).await?;
-        } else {
-            let mut entries = Vec::new();
-            if plans.iter().any(|plan| !plan.entries.is_empty()) {
-                entries = Box::pin(self.follow_entries(&mut plans)).await?;
-            }
-            // A row must not be older than the entry that names it.
-            let has_entries = !(entries.is_empty() && self.absences.is_empty());
-            let moment = if has_entries { Moment::Present } else { Moment::Stamped };
-            let Selected { stamps, answers, .. } =
-                self.select(selections(&mut plans), moment).await?;
-            let has_read_rows = !stamps.is_empty();
-            if !self.observe(stamps)? || !self.consistent.check(&self.node) {
-                return Ok(false);
-            }
-            for answer in answers {
-                plans.get_mut(answer.id).ok_or(Retreat::Unsupported)?.accept(answer);
-            }
-            entries.retain(|it: &Entries| plans.get(it.plan).is_some_and(Plan::misses_value));
-            self.absences.append(&mut entries);
-            if has_read_rows
-                && !self.absences.is_empty()
-                && !Box::pin(self.confirm_absences()).await?
-            {
-                self.uses_entries = false;
-                return Ok(false);
-            }
+        let mut entries = Vec::new();
+        if plans.iter().any(|plan| !plan.entries.is_empty()) {
+            entries = Box::pin(self.follow_entries(&mut plans)).await?;
+        }
+        // A row must not be older than the entry that names it.
+        let has_entries = !(entries.is_empty() && self.absences.is_empty());
+        let moment = if has_entries { Moment::Present } else { Moment::Stamped };
+        let Selected { stamps, answers, .. } = self.select(selections(&mut plans), moment).await?;
+        let has_read_rows = !stamps.is_empty();
+        if !self.observe(stamps)? || !self.consistent.check(&self.node) {
+            return Ok(false);
+        }
+        for answer in answers {
+            plans.get_mut(answer.id).ok_or(Retreat::Unsupported)?.accept(answer);
+        }
+        entries.retain(|it: &Entries| plans.get(it.plan).is_some_and(Plan::misses_value));
+        self.absences.append(&mut entries);
+        if has_read_rows
+            && self.snapshot.is_none()
+            && !self.absences.is_empty()
+            && !Box::pin(self.confirm_absences()).await?
+        {
+            self.uses_entries = false;
+            return Ok(false);
         }
         for mut plan in plans {
             plan.error = plan.error.take().or_else(|| self.failure_of(&plan.shards));
@@ -234,7 +243,9 @@ impl NodeReader {
         let shards = Vec::from_iter(shards.into_iter().map(|shard| (shard, self.stamp_of(shard))));
         let request = Request { shards, selections: selections.into() };
         let within = self.options.allows_partial.then_some(PARTIAL_WITHIN);
-        let reply = if self.consistent.is_pinning() {
+        let reply = if let Some(snapshot) = &self.snapshot {
+            Box::pin(snapshot.select(&request)).await
+        } else if self.consistent.is_pinning() {
             Box::pin(self.select_pinned(&request, within)).await
         } else {
             self.consistent.begin();

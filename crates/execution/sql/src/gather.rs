@@ -42,6 +42,7 @@ use crate::leaf::{Leaf, Origin};
 use crate::limits::SHARDS_PAGED_AT_ONCE;
 use crate::lookup::{Access, Accesses};
 use crate::memory::{Account, Charge};
+use crate::overlay::Overlay;
 use crate::pushdown::sieves_of;
 use crate::query::StageReport;
 use crate::ranges::hull;
@@ -58,6 +59,8 @@ pub(crate) struct Gatherer {
     pub(crate) meter: Arc<Meter>,
     /// Empty if the query sends a single request, which then has its own snapshot.
     pub(crate) snapshots: OnceLock<Snapshots>,
+    /// The query's transaction, whose snapshot takes the place of `snapshots` if it has one.
+    pub(crate) overlay: Option<Overlay>,
     pub(crate) reports: Arc<StageReports>,
     /// The estimated sizes of stages, by their number and the number of their sieves.
     pub(crate) samples: Mutex<BTreeMap<(usize, usize), Option<Size>>>,
@@ -107,15 +110,9 @@ impl Gatherer {
     /// The requests that together read the keys of a stage. Each names a range that the user may
     /// read as a whole; within it, the shards skip what cannot match. Also returns the shards.
     fn targets(&self, stage: &Stage) -> Result<(Vec<Target>, BTreeSet<ShardId>)> {
-        let StagePlan { scan, keys, .. } = stage.plan()?;
-        let (table, mut ranges) = (&scan.table, keys.ranges());
-        // The text of a service's key does not always parse back to that key.
-        if ranges.is_empty() || !scan.has_plain_keys() {
-            ranges = vec![scan.keys.clone()];
-        }
-        let stored =
-            ranges.into_iter().map(|range| self.node.reductions().stored_keys(table, range));
-        let ranges = stored.collect::<Result<Vec<_>, _>>().map_err(external)?;
+        let plan = stage.plan()?;
+        let table = &plan.scan.table;
+        let ranges = self.stored_ranges(plan)?;
         let groups = self.node.reductions().readable_groups(table, &ranges).map_err(external)?;
         let shard_count = self.shards_of(table, &[KeyRange::default()]).len();
         let (mut targets, mut asked) = (Vec::new(), BTreeSet::new());
@@ -133,6 +130,17 @@ impl Gatherer {
             asked.extend(shards);
         }
         Ok((targets, asked))
+    }
+
+    /// The ranges of stored keys that include all rows of a stage.
+    fn stored_ranges(&self, StagePlan { scan, keys, .. }: &StagePlan) -> Result<Vec<KeyRange>> {
+        let mut ranges = keys.ranges();
+        // The text of a service's key does not always parse back to that key.
+        if ranges.is_empty() || !scan.has_plain_keys() {
+            ranges = vec![scan.keys.clone()];
+        }
+        let stored = |range| self.node.reductions().stored_keys(&scan.table, range);
+        ranges.into_iter().map(stored).collect::<Result<_, _>>().map_err(external)
     }
 
     /// The number of shards that a stage would ask.
@@ -276,7 +284,7 @@ impl Gatherer {
             let (page, coverage) = match self.reduce(&request, &cursor.target).await {
                 Ok(reduced) => reduced,
                 Err(error) => {
-                    let targets = self.successors(&cursor.target).ok_or(error)?;
+                    let targets = self.successors(&stage, &cursor.target).ok_or(error)?;
                     let cursors =
                         targets.into_iter().map(|target| Cursor { target, ..cursor.clone() });
                     return Ok((None, account.empty(), cursors.collect()));
@@ -336,7 +344,7 @@ impl Gatherer {
             match self.reduce(stage, &target).await {
                 Ok(part) => parts.push(part),
                 Err(error) => {
-                    targets.extend(self.successors(&target).ok_or(error)?);
+                    targets.extend(self.successors(stage, &target).ok_or(error)?);
                     self.take_snapshots(std::slice::from_ref(stage)).await?;
                 }
             }
@@ -345,9 +353,10 @@ impl Gatherer {
     }
 
     /// The targets that replace one whose shard has been split. A snapshot outlasts its shard.
-    fn successors(&self, target: &Target) -> Option<Vec<Target>> {
+    fn successors(&self, stage: &Stage, target: &Target) -> Option<Vec<Target>> {
         let placement = self.node.placement();
-        let shard = target.shard.filter(|_| self.snapshots.get().is_none());
+        let table = &stage.plan().ok()?.scan.table;
+        let shard = target.shard.filter(|_| self.snapshots_of(table).is_none());
         let successors = placement.successors(shard.filter(|it| placement.has_ended(*it))?);
         let of_shard = |shard| Target { keys: target.keys.clone(), shard: Some(shard) };
         Some(successors.into_iter().map(of_shard).collect())

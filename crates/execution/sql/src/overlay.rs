@@ -1,9 +1,7 @@
 //! Supplies a stage with the rows that an open transaction has written.
 
-use breccia_node::Node;
 use breccia_postgres_values::{Error, Result};
 pub(crate) use breccia_reader::overlay::{Overlay, row_of};
-use breccia_types::Table;
 use breccia_types::kv::Row;
 use breccia_types::table::PREVIOUS_SUFFIX;
 use bytes::Bytes;
@@ -14,38 +12,21 @@ use crate::view::View;
 
 /// The keys of a stage that the shards must skip, in ascending order.
 pub(crate) fn hidden_keys(overlay: &Overlay, stage: &StagePlan) -> Vec<Bytes> {
-    if overlay.is_repeatable() {
-        return stage.keys.single_keys().unwrap_or_default();
-    }
     overlay.within(stage.scan.table.id, &stage.keys).map(|(key, _)| key.clone()).collect()
 }
 
 /// The rows of [`hidden_keys`]. The caller must check the user's permissions first.
-pub(crate) async fn substitutes(
-    overlay: &Overlay,
-    node: &Node,
-    stage: &StagePlan,
-) -> Result<Vec<Row>> {
+pub(crate) fn substitutes(overlay: &Overlay, stage: &StagePlan) -> Result<Vec<Row>> {
     let scan = &stage.scan;
     let table = &scan.table;
     overlay.reads().register(table);
     let is_current = scan.view == View::Present && !table.name.ends_with(PREVIOUS_SUFFIX);
     if !is_current && overlay.affects(table.id, &stage.keys) {
         return Err(Error::unsupported(
-            "a table function or a previous copy over rows that the transaction has written, or \
-             above READ COMMITTED,",
+            "a table function or a previous copy over rows that the transaction has written",
         ));
     }
     let mut rows = Vec::new();
-    if overlay.is_repeatable() {
-        let mut keys = stage.keys.single_keys().ok_or_else(|| not_by_key(table))?;
-        keys.retain(|key| overlay.get(table.id, key).is_none());
-        let found = overlay.reads().read(node, table, &keys).await?;
-        // A get also accepts the short spelling of a key, but `_key` does not equal that.
-        for (row, key) in found.into_iter().zip(keys) {
-            rows.extend(row.filter(|row| row.key == key));
-        }
-    }
     // The edits themselves determine whether their rows exist.
     let reads_values = scan.sources.iter().any(|source| *source != Source::Key);
     let reads_version = scan.sources.contains(&Source::Version);
@@ -59,12 +40,4 @@ pub(crate) async fn substitutes(
         rows.extend(row_of(key, buffered.value.as_ref()));
     }
     Ok(rows)
-}
-
-fn not_by_key(table: &Table) -> Error {
-    let what = format!("reading \"{}\" by a predicate above READ COMMITTED", table.name);
-    Error::unsupported(what).with_hint(
-        "Compare every column of the primary key with constants, or use READ COMMITTED with \
-         SELECT FOR UPDATE.",
-    )
 }

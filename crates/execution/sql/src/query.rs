@@ -334,7 +334,7 @@ impl Sql {
         // Samples may have waited for a shard.
         let left = request.deadline.map(|at| at.duration_since(tokio::time::Instant::now()));
         let within = left.unwrap_or(asked.within);
-        let gatherer = self.gatherer(request, within);
+        let gatherer = self.gatherer(request, within, self.overlay.clone());
         let mut stages = Vec::new();
         let modules = self.functions.modules();
         let rest = Stage::cut(account, plan, (state, modules), &mut |stage, plan| {

@@ -29,6 +29,7 @@ impl Statements {
         if local::can_run(analyzed) {
             return Ok(interpreted(Arc::clone(analyzed), request));
         }
+        request.take_snapshot().await?;
         if let Some(mut reader) = self.row_reader(analyzed, request) {
             let running = local::execute(analyzed, request.parameters, request.host, &mut *reader);
             if let Some(executed) = request.interruptible(Box::pin(running)).await? {
@@ -50,6 +51,7 @@ impl Statements {
         analyzes: bool,
         request: Request<'_>,
     ) -> Result<(Node, Executor)> {
+        request.take_snapshot().await?;
         let reader = self.row_reader(analyzed, request);
         let plan = local::explain(analyzed, request.parameters, request.host, reader, analyzes);
         if let Some(plan) = Box::pin(plan).await? {

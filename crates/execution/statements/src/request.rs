@@ -40,6 +40,14 @@ impl Request<'_> {
         RequestContext::current().with_lock_timeout(self.options.lock_timeout)
     }
 
+    /// Takes the snapshot of the statement's transaction, if it still needs one.
+    pub(crate) async fn take_snapshot(self) -> Result<()> {
+        match self.transaction.filter(|transaction| transaction.has_snapshot()) {
+            Some(transaction) => self.interruptible(transaction.take_snapshot()).await,
+            None => Ok(()),
+        }
+    }
+
     /// Runs `work` on one of the host's worker threads.
     pub(crate) async fn compute<T: Send + 'static>(
         self,

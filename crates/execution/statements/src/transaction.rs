@@ -1,5 +1,6 @@
 //! A transaction of several statements, which buffers their edits and holds no lock.
 
+mod snapshot;
 mod statement;
 mod trial;
 
@@ -60,12 +61,10 @@ impl Statements {
     /// Starts a transaction whose memory is charged to `account`.
     #[must_use]
     pub fn begin(&self, isolation: Isolation, account: &Account) -> Arc<Transaction> {
-        let mut buffer = Buffer::default();
-        buffer.overlay.set_repeatable(isolation.guards_reads());
         Arc::new(Transaction {
             node: self.node.clone(),
             isolation,
-            buffer: Mutex::new(buffer),
+            buffer: Mutex::default(),
             definitions: Mutex::default(),
             memory: account.reservation(),
         })
@@ -76,9 +75,10 @@ impl Transaction {
     /// Returns the present rows, for a query. Later statements do not change the result.
     #[must_use]
     pub fn overlay(&self) -> Overlay {
+        let names = self.names();
         let buffer = self.buffer.lock();
         self.memory.set(buffer.memory_bytes());
-        buffer.overlay.clone()
+        buffer.overlay.clone().with_names(names)
     }
 
     /// Whether any edit of a table is buffered.
@@ -150,7 +150,8 @@ impl Buffer {
     /// An entry can hold both an old and a new row.
     fn memory_bytes(&self) -> usize {
         let Size { steps, bytes } = self.size();
-        steps * ENTRY_BYTES + 2 * bytes + self.overlay.reads().bytes()
+        let read_bytes = self.overlay.snapshot().map_or(0, |snapshot| snapshot.bytes());
+        steps * ENTRY_BYTES + 2 * bytes + self.overlay.reads().bytes() + read_bytes
     }
 }
 

@@ -83,6 +83,7 @@ impl Statements {
     ) -> BoxFuture<'a, Result<Outcome>> {
         Box::pin(request.context().scope(async move {
             self.sql.check_available().await?;
+            request.take_snapshot().await?;
             let table = match self.node.table(&write.table.name).await {
                 Ok(table) if self.is_described(write, &table) => table,
                 Ok(_) | Err(RequestError::UnknownTable { .. }) => return Ok(Outcome::Outdated),

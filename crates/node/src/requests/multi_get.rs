@@ -172,7 +172,8 @@ impl Node {
             self.access().check_keys(Right::Read, table, Keys::One(&key))?;
             let slot = self.slot(table, &key);
             self.count_read(slot);
-            let shard = placement.shard_of(slot);
+            let former = self.view.as_ref().and_then(|view| view.former_shard_of(slot));
+            let shard = former.unwrap_or_else(|| placement.shard_of(slot));
             let empty = ShardKeys { shard, positions: Vec::new() };
             by_shard.entry(shard).or_insert(empty).positions.push(at);
             stored.push(key);

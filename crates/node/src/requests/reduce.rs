@@ -35,6 +35,7 @@ use crate::handles::ReductionsHandle;
 use crate::node::Node;
 use crate::requests::check::check_key;
 use crate::requests::local::LocalExecutor;
+use crate::requests::snapshots::exports::Exports;
 use crate::requests::snapshots::leases::Leases;
 use crate::requests::snapshots::wire::SnapshotRequest;
 use crate::storage::local::LocalShard;
@@ -79,6 +80,7 @@ pub(crate) struct LocalReducer {
     brief_threads_max: usize,
     counters: Arc<ReduceCounters>,
     pub(crate) leases: Arc<Leases>,
+    pub(crate) exports: Arc<Exports>,
     /// Finishes transactions for the gate. Empty while the node is opening.
     pub(super) resolver: Arc<OnceLock<Resolver>>,
 }
@@ -332,6 +334,7 @@ impl LocalReducer {
             brief_threads_max,
             counters: Arc::default(),
             leases,
+            exports: Arc::default(),
             resolver: Arc::default(),
         }
     }

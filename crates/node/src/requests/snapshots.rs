@@ -8,7 +8,14 @@
 pub(super) mod leases;
 pub(super) mod pin;
 pub(crate) mod rows;
+pub(super) mod space;
 pub(super) mod wire;
+
+mod conflicts;
+pub(super) mod exports;
+mod reads;
+pub(crate) mod transaction;
+mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +28,7 @@ use breccia_router::{Consistency, Reduced, Reducer, Work};
 use breccia_shard::reduce::{Reduce, decode_partial, encode_request};
 use breccia_types::reduce::{Coverage, Gaps, KeyRange, Meter, MissingShard, Order, Scope};
 use breccia_types::validity::Validity;
-use breccia_types::{NodeId, ReductionId, RequestError, ShardId, Table, TableId, Timestamp};
+use breccia_types::{NodeId, ReductionId, RequestError, ShardId, Slot, Table, TableId, Timestamp};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
@@ -96,6 +103,16 @@ impl Snapshots {
             ranges = ids.into_iter().map(|table| (table, KeyRange::default())).collect();
         }
         let request = SnapshotRequest::Take(ranges, context::lock_timeout());
+        Self::take_with(node, tables, request, shards, scope)
+    }
+
+    fn take_with<'a>(
+        node: &'a Node,
+        tables: &'a [Arc<Table>],
+        request: SnapshotRequest,
+        shards: &'a [ShardId],
+        scope: &'a Scope,
+    ) -> BoxFuture<'a, Result<Self, RequestError>> {
         Box::pin(async move {
             let allows_gaps = scope.gaps == Gaps::Allow;
             // Waiting for a missing shard must leave time to read the others.
@@ -137,27 +154,44 @@ impl Snapshots {
         scope: &Scope,
         deadline: Instant,
     ) -> Result<(Self, Validity, Duration), RequestError> {
-        let (missing, reads) =
-            (node.reductions().take_broken(&mut shards, scope.gaps)?, watch::Sender::new(()));
-        let mut taken = Self { node: node.clone(), leases: BTreeMap::new(), missing, reads };
-        let (mut validity, began) = (Validity::default(), Instant::now());
+        let mut taken = Self::empty(node);
+        taken.missing = node.reductions().take_broken(&mut shards, scope.gaps)?;
+        let mut validity = Validity::default();
+        let began = Instant::now();
         let Some(table) = tables.first() else { return Ok((taken, validity, Duration::ZERO)) };
         let mut work = taken.work(table, request, scope, &Arc::default());
         work.deadline = deadline.min(began + ATTEMPT_DURATION_MAX);
         let reducer = &node.inner.requests.reducer;
         let reduced = reducer.reduce_across_splits(&shards, &work, Gaps::Allow).await?;
         taken.missing.extend(reduced.coverage.missing);
-        let mut by_holder: BTreeMap<NodeId, Vec<Lease>> = BTreeMap::new();
-        for Grant { lease, validity: own } in Grant::decode_all(reduced.partial)? {
-            validity = validity.and(own);
-            taken.leases.insert(lease.shard, lease);
-            by_holder.entry(lease.node).or_default().push(lease);
-        }
-        let keeping = join_all(by_holder.into_values().map(|leases| {
-            keep_leases(reducer.clone(), work.clone(), leases, taken.reads.subscribe())
-        }));
-        tokio::spawn(node.inner.shared.tasks.stop.clone().run_until_cancelled_owned(keeping));
+        let grants = Grant::decode_all(reduced.partial)?;
+        validity = grants.iter().fold(validity, |all, grant| all.and(grant.validity));
+        taken.keep(&grants, &work);
         Ok((taken, validity, began.elapsed()))
+    }
+
+    fn empty(node: &Node) -> Self {
+        let reads = watch::Sender::new(());
+        Self { node: node.clone(), leases: BTreeMap::new(), missing: Vec::new(), reads }
+    }
+
+    /// Adds leases, and renews them from now on.
+    fn keep(&mut self, grants: &[Grant], work: &Work) {
+        let mut by_holder: BTreeMap<NodeId, Vec<Lease>> = BTreeMap::new();
+        for Grant { lease, .. } in grants {
+            self.leases.insert(lease.shard, *lease);
+            by_holder.entry(lease.node).or_default().push(*lease);
+        }
+        let inner = &self.node.inner;
+        let keeping = join_all(by_holder.into_values().map(|leases| {
+            keep_leases(
+                inner.requests.reducer.clone(),
+                work.clone(),
+                leases,
+                self.reads.subscribe(),
+            )
+        }));
+        tokio::spawn(inner.shared.tasks.stop.clone().run_until_cancelled_owned(keeping));
     }
 
     /// Gives all pins exactly the commits before `until`.
@@ -253,6 +287,12 @@ impl Snapshots {
     #[must_use]
     pub fn shards_of(&self, table: &Table, keys: &KeyRange) -> Vec<ShardId> {
         let wanted = slots_of_range(table.options.partition, keys);
+        if let Some([slot]) = wanted.as_deref()
+            && let shard = self.node.shard_of(*slot)
+            && self.leases.contains_key(&shard)
+        {
+            return vec![shard];
+        }
         let placement = self.node.placement();
         let may_have_keys = |shard: &ShardId| {
             wanted
@@ -262,6 +302,19 @@ impl Snapshots {
         };
         let missing = self.missing.iter().map(|missing| missing.shard);
         self.leases.keys().copied().chain(missing).filter(may_have_keys).collect()
+    }
+
+    /// Returns the shard that had a slot when these snapshots were taken, or else the present one.
+    fn shard_of(&self, slot: Slot) -> ShardId {
+        let placement = self.node.placement();
+        let present = placement.shard_of(slot);
+        if self.leases.contains_key(&present) {
+            return present;
+        }
+        let had_slot = |shard: &ShardId| {
+            placement.slots_ever(*shard).is_some_and(|it| it.contains(&slot.get()))
+        };
+        self.leases.keys().copied().find(had_slot).unwrap_or(present)
     }
 
     /// Like [`Node::reduce_with`], over these snapshots.

@@ -7,6 +7,7 @@ pub(crate) mod disk_health;
 mod error;
 mod feed_progress;
 pub(crate) mod health;
+pub(crate) mod history;
 pub(crate) mod led;
 pub(crate) mod local;
 mod log_floor;

@@ -15,6 +15,7 @@ use parking_lot::RwLock;
 
 pub(crate) use self::machine::LocalMachines;
 use super::feed_progress::FeedProgress;
+use super::history::History;
 use super::tails::Tails;
 use super::waits::Waits;
 use crate::storage::health::ShardHealth;
@@ -31,6 +32,7 @@ pub(crate) struct ShardData {
     pub(crate) feeds: FeedProgress,
     pub(crate) waits: Arc<Waits>,
     pub(crate) tails: Tails,
+    pub(crate) history: Arc<History>,
     locks: Locks,
     engine: Arc<ArcSwap<Arc<dyn ShardEngine>>>,
     /// The tables that the shard knows to be dropped. A table is added before its rows are deleted.
@@ -77,6 +79,7 @@ impl ShardData {
             feeds: FeedProgress::default(),
             waits: Arc::default(),
             tails: Tails::default(),
+            history: Arc::default(),
             locks: Locks::default(),
             engine,
             dropped: ArcSwap::default(),
@@ -206,6 +209,7 @@ impl ShardData {
         if machine.is_sealed() {
             self.is_sealed.store(true, Ordering::SeqCst);
         }
+        self.history.advance(machine.applied().timestamp);
     }
 
     /// The number of commits in each lane of the shard, possibly a moment ago.

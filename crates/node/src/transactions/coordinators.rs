@@ -93,6 +93,7 @@ impl Coordinators {
             request_id,
             timeout: deadline.saturating_duration_since(Instant::now()),
             lock_timeout: None,
+            validator: None,
         };
         match self.coordinate(transaction, 0, &[]).await {
             // The client has no plan to change, and only needs to retry.

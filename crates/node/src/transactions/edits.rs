@@ -1,10 +1,12 @@
 //! Commits the edits of SQL statements.
 
+use std::sync::Arc;
+
 use breccia_activity::trace;
 use breccia_ring::slot_of;
 use breccia_shard::edits::LastAction;
 use breccia_shard::transactions::Identity;
-use breccia_transactions::{Transaction, recall};
+use breccia_transactions::{Transaction, Validator, recall};
 use breccia_types::edit::{Edit, Edited, RETURNED_BYTES_MAX, Report};
 use breccia_types::transaction::Step;
 use breccia_types::{Partition, RequestError, RequestId, Slot, Table};
@@ -79,8 +81,18 @@ impl<'a> Transactions<'a> {
                 return Ok(Edited { at: self.handle.cluster.clock.now(), changed: Vec::new() });
             }
             let mut outcome = self.handle.coordinators.outcomes.begin();
-            outcome.end(self.edit_once(steps, id, arbiters).await)
+            outcome.end(self.edit_once(steps, id, arbiters, None).await)
         })
+    }
+
+    /// Like [`Transactions::edit`], for steps that must also pass a validation.
+    pub(crate) async fn edit_validated(
+        self,
+        steps: Vec<TableStep>,
+        validator: Arc<dyn Validator>,
+    ) -> Result<Edited, RequestError> {
+        let mut outcome = self.handle.coordinators.outcomes.begin();
+        outcome.end(self.edit_once(steps, None, &[], Some(validator)).await)
     }
 
     /// Checks the permissions, the table and the keys of edits that will be committed later.
@@ -138,6 +150,7 @@ impl<'a> Transactions<'a> {
         steps: Vec<TableStep>,
         id: Option<StatementId>,
         arbiters: &[u32],
+        validator: Option<Arc<dyn Validator>>,
     ) -> Result<Edited, RequestError> {
         let view = &self.handle.cluster.view;
         let mut last_action = LastAction::default();
@@ -159,7 +172,7 @@ impl<'a> Transactions<'a> {
         let shards = view.placement().shards().take(steps.len()).count();
         let returned_bytes = (returned_rows * RETURNED_ROW_BYTES).min(RETURNED_BYTES_MAX);
         let extra_bytes = action_bytes * shards + returned_bytes;
-        let mut transaction = self.statement(steps, id);
+        let mut transaction = Transaction { validator, ..self.statement(steps, id) };
         if !has_reports && (2..=COUNTED_STEPS_MAX).contains(&transaction.steps.len()) {
             // The home writes its rows without locking them, so they cause no conflicts.
             let hottest = self.handle.coordinators.popularity.lock().record(&transaction.steps);
@@ -181,6 +194,7 @@ impl<'a> Transactions<'a> {
             former_homes: Vec::new(),
             timeout,
             lock_timeout: context::lock_timeout().filter(|limit| *limit < timeout),
+            validator: None,
         }
     }
 }

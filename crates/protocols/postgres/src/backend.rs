@@ -114,6 +114,21 @@ pub trait Database: Send + Sync {
     /// each write commits by itself.
     fn begin(&self, isolation: Isolation, account: &Account);
 
+    /// Takes the snapshot of a buffer above `read committed`, unless it has one.
+    fn take_snapshot(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Returns the identifier by which other connections can import the buffer's snapshot.
+    fn export_snapshot(&self) -> Option<String> {
+        None
+    }
+
+    /// Gives a new buffer an exported snapshot.
+    fn import_snapshot<'a>(&'a self, _identifier: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async { Err(Error::unsupported("SET TRANSACTION SNAPSHOT")) })
+    }
+
     /// Returns the error that ends a definition, which depends on what its attempts have committed.
     fn definition_error(&self, cause: Error) -> Error {
         cause

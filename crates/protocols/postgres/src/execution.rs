@@ -118,7 +118,7 @@ impl Execution<'_> {
     fn needs_guarded_reads(&self, plan: &WritePlan) -> bool {
         let settings = self.session.settings.lock();
         let values = settings.values();
-        values.isolation().guards_reads() && plan.analyzed.may_read_other_rows(values.write)
+        values.isolation().has_snapshot() && plan.analyzed.may_read_other_rows(values.write)
     }
 
     async fn replan(&self, prepared: &Prepared) -> Result<Arc<WritePlan>> {

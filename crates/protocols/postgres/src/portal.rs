@@ -34,6 +34,8 @@ pub(crate) struct Portal {
 pub(crate) enum PortalState {
     Unstarted,
     Open(Rows),
+    /// The query was started before its first Execute message, which will report this error.
+    Failed(Error),
     /// The statement has failed, or was a command that must not run twice. Such a portal gives an
     /// error, so that a failure never looks like the end of the rows.
     Spent,
@@ -64,6 +66,19 @@ pub(crate) struct Rows {
 }
 
 impl Portal {
+    /// Whether the portal has a query over tables that can take its snapshot before it is executed.
+    /// One that locks rows or calls volatile functions cannot.
+    pub(crate) fn awaits_snapshot(&self) -> bool {
+        matches!(self.state, PortalState::Unstarted)
+            && self.prepared.command.is_none()
+            && self.prepared.write.is_none()
+            && self
+                .prepared
+                .plan
+                .as_ref()
+                .is_some_and(|plan| !plan.is_local && !plan.analyzed.may_have_effects())
+    }
+
     pub(crate) fn is_holdable(&self) -> bool {
         self.cursor.as_ref().is_some_and(|cursor| cursor.is_holdable)
     }

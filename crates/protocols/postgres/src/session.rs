@@ -91,6 +91,10 @@ impl Session for SessionView {
         self.client.catalog_bytes_max
     }
 
+    fn export_snapshot(&self) -> Option<String> {
+        self.client.database.export_snapshot()
+    }
+
     fn prepared_statements(&self) -> Vec<PreparedEntry> {
         let named = self.statements.iter().filter(|(name, _)| !name.is_empty());
         named.map(|(name, statement)| statement.entry(name)).collect()

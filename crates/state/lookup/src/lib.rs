@@ -27,7 +27,7 @@ pub use index::{Access, Accesses, Choice, NoIndex, Nominees, Sink, Source};
 pub use key_set::{KeySet, hull};
 pub use primary_key::{KeyAccess, KeyLimit, PrimaryKey};
 pub use selection::{
-    Answer, FieldOrder, Filter, Pending, Refusal, Reply, Request, Row, SERVICE_ID, Search,
+    Answer, FieldOrder, Filter, Matcher, Pending, Refusal, Reply, Request, Row, SERVICE_ID, Search,
     Selected, Selection, Shape, Snapshot, Stamp, decode_reply, encode_reply, execute,
 };
 pub use state_column::{NUMBER, StateColumn, read_state_cell};

@@ -3,6 +3,7 @@
 mod collector;
 mod execute;
 mod filter;
+mod matcher;
 mod pending;
 mod wire;
 
@@ -18,6 +19,7 @@ use bytes::Bytes;
 
 pub use self::execute::{Snapshot, execute};
 pub use self::filter::Filter;
+pub use self::matcher::Matcher;
 pub use self::pending::Pending;
 pub use self::wire::{decode_reply, encode_reply};
 use crate::{Choice, Field};

@@ -1,5 +1,6 @@
 //! Makes attempts until a transaction has an outcome, and reports no more than is certain.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_shard::transactions::{
@@ -12,7 +13,7 @@ use breccia_types::{Command, RequestError, RequestId, ShardId, Slot, Timestamp, 
 use crate::delivery::{Backoff, deliver, exchange, is_transient, unavailable, unexpected};
 use crate::groups::{Group, group};
 use crate::phases::Phases;
-use crate::{Cluster, finish, is_unknown};
+use crate::{Cluster, Validator, finish, is_unknown};
 
 /// The longest time that is kept back from a timeout, so that the client learns why it failed.
 const MARGIN_MAX: Duration = Duration::from_secs(3);
@@ -43,6 +44,8 @@ pub struct Transaction {
     pub timeout: Duration,
     /// The wait of edits for locks after which the transaction fails. It is at most `timeout`.
     pub lock_timeout: Option<Duration>,
+    /// The check against the transaction's snapshot, if it has one. It must have no request id.
+    pub validator: Option<Arc<dyn Validator>>,
 }
 
 /// Commits a transaction, and returns when all its writes are readable. Dropping the future is safe,
@@ -184,7 +187,10 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
         loop {
             let groups = group(&self.cluster.placement(), self.home, &self.transaction.steps);
             let result = match <[Group; 1]>::try_from(groups) {
-                Ok([only]) => self.commit_in_one_shard(only).await,
+                Ok([only]) if self.transaction.validator.is_none() => {
+                    self.commit_in_one_shard(only).await
+                }
+                Ok(only) => Phases::begin(self).run(only.into()).await,
                 Err(groups) => Phases::begin(self).run(groups).await,
             };
             let Err(Failure::Transient(error)) = &result else { return result };

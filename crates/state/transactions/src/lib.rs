@@ -12,6 +12,7 @@ mod cluster;
 mod coordinator;
 mod groups;
 mod phases;
+mod validator;
 
 mod delivery;
 mod resolver;
@@ -19,3 +20,4 @@ mod resolver;
 pub use cluster::{Cluster, is_unknown};
 pub use coordinator::{Transaction, commit, recall};
 pub use resolver::{finish, resolve, settle};
+pub use validator::Validator;

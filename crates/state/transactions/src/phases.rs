@@ -82,7 +82,9 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
             Step::Edit(edit) => has_id || edit.action.report != Report::Nothing,
             _ => false,
         });
+        let validator = transaction.validator.clone();
         let home_prepares = has_reports
+            || validator.is_some()
             || (self.coordinator.waits && !self.coordinator.spares_home)
             || transaction.steps.iter().any(rejects_duplicate);
         let steps = if home_prepares { Vec::new() } else { std::mem::take(&mut home.steps) };
@@ -105,7 +107,14 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
         failures.into_iter().min_by_key(rank).map_or(Ok(()), Err)?;
         let participants = std::mem::take(&mut self.participants);
         self.changed.sort_by_key(|changed| changed.index);
-        let intent = if has_reports && has_id {
+        let mut validated_at = None;
+        if let Some(validator) = validator {
+            let validating = validator.validate(self.attempt, &participants);
+            validated_at = validating.await.map_err(Failure::Rejected)?;
+        }
+        let intent = if let Some(at) = validated_at {
+            Intent::CommitValidated { participants, at }
+        } else if has_reports && has_id {
             Intent::CommitEdits { participants, changed: self.changed.clone() }
         } else {
             Intent::Commit { steps, participants }

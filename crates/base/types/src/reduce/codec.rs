@@ -12,15 +12,34 @@ use crate::id::ReductionId;
 use crate::table::TableView;
 use crate::wire::{DecodeError, Reader, Writer};
 
+impl KeyRange {
+    /// Writes the range.
+    pub fn put(&self, to: &mut Writer<'_>) {
+        to.put_bytes(&self.prefix);
+        to.put_option(self.from.as_deref(), Writer::put_bytes);
+        to.put_option(self.to.as_deref(), Writer::put_bytes);
+    }
+
+    /// Reads what [`KeyRange::put`] wrote.
+    ///
+    /// # Errors
+    /// [`DecodeError`].
+    pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            prefix: from.take_bytes()?,
+            from: from.take_option(Reader::take_bytes)?,
+            to: from.take_option(Reader::take_bytes)?,
+        })
+    }
+}
+
 impl Order {
     /// Writes the order.
     pub fn put(&self, to: &mut Writer<'_>) {
         to.put_varint(u64::from(self.reduction.get()));
         to.put_bytes(&self.request);
         self.table.put(to);
-        to.put_bytes(&self.keys.prefix);
-        to.put_option(self.keys.from.as_ref(), |to, key| to.put_bytes(key));
-        to.put_option(self.keys.to.as_ref(), |to, key| to.put_bytes(key));
+        self.keys.put(to);
         to.put_u8(match self.misfits {
             Misfits::Count => 0,
             Misfits::Refuse => 1,
@@ -35,11 +54,7 @@ impl Order {
         let reduction = ReductionId::take(from)?;
         let request = from.take_bytes()?;
         let table = TableView::take(from)?;
-        let keys = KeyRange {
-            prefix: from.take_bytes()?,
-            from: from.take_option(Reader::take_bytes)?,
-            to: from.take_option(Reader::take_bytes)?,
-        };
+        let keys = KeyRange::take(from)?;
         let misfits = match from.take_u8()? {
             0 => Misfits::Count,
             1 => Misfits::Refuse,

@@ -47,6 +47,11 @@ pub trait Session: Send + Sync {
         usize::MAX
     }
 
+    /// Exports the snapshot of the transaction, if it has one, and returns its identifier.
+    fn export_snapshot(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the named prepared statements.
     fn prepared_statements(&self) -> Vec<PreparedEntry> {
         Vec::new()

@@ -31,7 +31,8 @@ pub(super) fn set(parser: &mut Parser<'_>) -> Result<Command> {
         return Err(parser.unsupported("SET CONSTRAINTS"));
     }
     if parser.eat("transaction snapshot") {
-        return Err(parser.unsupported("SET TRANSACTION SNAPSHOT"));
+        let identifier = parser.take(TokenKind::String).ok_or_else(|| parser.unexpected())?;
+        return Ok(Command::SetSnapshot(identifier.to_owned()));
     }
     if parser.eat("transaction") {
         return Ok(Command::Set { assignments: modes(parser, "")?, is_local: true });

@@ -48,15 +48,15 @@ pub enum Isolation {
     /// `read committed` or `read uncommitted`.
     #[default]
     ReadCommitted,
-    /// `repeatable read`, which works like `serializable`.
+    /// `repeatable read`, which is snapshot isolation.
     RepeatableRead,
     /// `serializable`.
     Serializable,
 }
 
 impl Isolation {
-    /// Whether the commit validates every row that was read.
-    pub fn guards_reads(self) -> bool {
+    /// Whether all statements of a transaction read the same snapshot.
+    pub fn has_snapshot(self) -> bool {
         self != Self::ReadCommitted
     }
 }

@@ -3,20 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use breccia_node::{Consistency, Node};
 use breccia_postgres_values::{Error, Result, SqlState};
-use breccia_types::kv::Row;
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use breccia_types::redis::Database;
-use breccia_types::{RequestError, Table, TableId, TableKind};
+use breccia_types::{Table, TableId, TableKind};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{row_of, table_changed};
-use crate::error_of;
-
 /// The memory of an entry besides its key and value, in a map whose nodes may be half empty.
-const ENTRY_BYTES: usize = 2 * (size_of::<Bytes>() + size_of::<Option<Row>>());
+const ENTRY_BYTES: usize = 2 * (size_of::<Bytes>() + size_of::<Option<Bytes>>());
 
 /// The rows that must be unchanged when a transaction commits. A savepoint does not undo a read.
 #[derive(Debug, Default)]
@@ -44,11 +39,9 @@ struct State {
 #[derive(Debug)]
 struct TableReads {
     table: Arc<Table>,
-    /// The schema's revision at the first repeatable read that found a schema.
-    revision: Option<u64>,
     /// Whether a query has returned a row `for update` or `for share`.
     is_locked: bool,
-    rows: BTreeMap<Bytes, Option<Row>>,
+    rows: BTreeMap<Bytes, Option<Bytes>>,
 }
 
 impl Reads {
@@ -59,39 +52,7 @@ impl Reads {
     /// 0A000 if the table's rows cannot be guarded.
     pub fn record(&self, table: &Arc<Table>, key: &Bytes, value: Option<&Bytes>) -> Result<()> {
         check_guardable(table)?;
-        self.0.lock().insert(table, key, row_of(key, value))
-    }
-
-    /// Reads and records committed rows. A row that was seen before has the same value again.
-    ///
-    /// # Errors
-    /// Those of [`Reads::record`], and 40001 if a key is new and any row that was seen has changed.
-    pub async fn read(
-        &self,
-        node: &Node,
-        table: &Arc<Table>,
-        keys: &[Bytes],
-    ) -> Result<Vec<Option<Row>>> {
-        check_guardable(table)?;
-        let revision = node.catalog().schema_of(table.id).map(|schema| schema.revision);
-        let unseen = self.0.lock().of(table).unseen(keys, revision)?;
-        let mut found = Vec::new();
-        if !unseen.is_empty() {
-            let node = node.reading(Consistency::Linearizable);
-            found = fetch(&node, table, &unseen).await?;
-            // There is no snapshot, so the new rows could show a commit that earlier ones lack.
-            let mut all = self.all();
-            if unseen.len() > 1 {
-                all.extend(unseen.iter().zip(&found).map(|(key, row)| Seen::new(table, key, row)));
-            }
-            verify(&node, &all).await?;
-        }
-        let mut state = self.0.lock();
-        for (key, row) in unseen.iter().zip(found) {
-            state.insert(table, key, row)?;
-        }
-        let rows = &state.of(table).rows;
-        Ok(keys.iter().map(|key| rows.get(key).cloned().flatten()).collect())
+        self.0.lock().insert(table, key, value.cloned())
     }
 
     /// Lists the recorded rows, ordered by table and key.
@@ -100,7 +61,11 @@ impl Reads {
         let state = self.0.lock();
         let mut all = Vec::with_capacity(state.rows);
         for TableReads { table, rows, .. } in state.tables.values() {
-            all.extend(rows.iter().map(|(key, row)| Seen::new(table, key, row)));
+            all.extend(rows.iter().map(|(key, value)| Seen {
+                table: Arc::clone(table),
+                key: key.clone(),
+                value: value.clone(),
+            }));
         }
         all
     }
@@ -152,26 +117,16 @@ impl Reads {
     }
 }
 
-impl Seen {
-    fn new(table: &Arc<Table>, key: &Bytes, row: &Option<Row>) -> Self {
-        Self { table: Arc::clone(table), key: key.clone(), value: value_of(row).cloned() }
-    }
-}
-
 impl State {
     fn of(&mut self, table: &Arc<Table>) -> &mut TableReads {
-        let empty = || TableReads {
-            table: Arc::clone(table),
-            revision: None,
-            is_locked: false,
-            rows: BTreeMap::new(),
-        };
+        let empty =
+            || TableReads { table: Arc::clone(table), is_locked: false, rows: BTreeMap::new() };
         self.tables.entry(table.id).or_insert_with(empty)
     }
 
-    fn insert(&mut self, table: &Arc<Table>, key: &Bytes, row: Option<Row>) -> Result<()> {
+    fn insert(&mut self, table: &Arc<Table>, key: &Bytes, row: Option<Bytes>) -> Result<()> {
         if let Some(seen) = self.of(table).rows.get(key) {
-            return if value_of(seen) == value_of(&row) { Ok(()) } else { Err(conflict(table)) };
+            return if *seen == row { Ok(()) } else { Err(conflict(table)) };
         }
         let bytes = self.bytes + bytes_of(key, &row);
         if self.rows >= TRANSACTION_COMMANDS_MAX || bytes > TRANSACTION_BYTES_MAX {
@@ -184,41 +139,6 @@ impl State {
     }
 }
 
-impl TableReads {
-    /// Fails if the rows that were seen may have the form of another schema.
-    fn unseen(&mut self, keys: &[Bytes], revision: Option<u64>) -> Result<Vec<Bytes>> {
-        self.revision = self.revision.or(revision);
-        if self.revision != revision {
-            return Err(table_changed());
-        }
-        Ok(keys.iter().filter(|key| !self.rows.contains_key(*key)).cloned().collect())
-    }
-}
-
-async fn verify(node: &Node, mut rest: &[Seen]) -> Result<()> {
-    while let Some(Seen { table, .. }) = rest.first() {
-        let count = rest.iter().take_while(|seen| seen.table.id == table.id).count();
-        let (own, others) = rest.split_at(count);
-        let keys = Vec::from_iter(own.iter().map(|seen| seen.key.clone()));
-        let rows = fetch(node, table, &keys).await?;
-        if own.iter().zip(&rows).any(|(seen, row)| seen.value.as_ref() != value_of(row)) {
-            return Err(conflict(table));
-        }
-        rest = others;
-    }
-    Ok(())
-}
-
-async fn fetch(node: &Node, table: &Table, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
-    node.multi_get_all(table, keys, TRANSACTION_BYTES_MAX).await.map_err(|error| match error {
-        RequestError::InvalidArgument { argument: "keys", .. } => too_large(),
-        RequestError::DeadlineExceeded => {
-            Error::new(SqlState::SERIALIZATION_FAILURE, "a shard did not respond in time")
-        }
-        error => error_of(&error),
-    })
-}
-
 fn check_guardable(table: &Table) -> Result<()> {
     if matches!(table.options.kind, TableKind::Plain | TableKind::Versioned)
         && !table.options.partition.has_components()
@@ -226,17 +146,13 @@ fn check_guardable(table: &Table) -> Result<()> {
     {
         return Ok(());
     }
-    let what = format!("locking \"{}\", or reading it above READ COMMITTED,", table.name);
+    let what = format!("locking the rows of \"{}\"", table.name);
     Err(Error::unsupported(what)
         .with_detail("Transactions cannot guard the rows of monoid, Redis or service tables."))
 }
 
-fn value_of(row: &Option<Row>) -> Option<&Bytes> {
-    row.as_ref().map(|row| &row.value)
-}
-
-fn bytes_of(key: &[u8], row: &Option<Row>) -> usize {
-    key.len() + value_of(row).map_or(0, Bytes::len)
+fn bytes_of(key: &[u8], row: &Option<Bytes>) -> usize {
+    key.len() + row.as_ref().map_or(0, Bytes::len)
 }
 
 fn conflict(table: &Table) -> Error {

@@ -26,7 +26,7 @@ impl Gatherer {
         let table = &plan.scan.table;
         // Without snapshots, a shard could be split after it has been chosen.
         let may_look_up = sieves.iter().any(|sieve| sieve.values.is_some())
-            && self.snapshots.get().is_some()
+            && self.snapshots_of(table).is_some()
             && plan.scan.view == View::Present
             && plan.scan.has_plain_keys()
             && !plan.keys.are_single_keys();

@@ -42,15 +42,19 @@ impl Gatherer {
 
     /// Takes snapshots for all stages of the query, unless it has them.
     pub(super) async fn take_snapshots(&self, stages: &[Stage]) -> Result<()> {
-        if self.snapshots.get().is_some() {
-            return Ok(());
-        }
         let (mut tables, mut ranges, mut shards) = (Vec::new(), Vec::new(), BTreeSet::new());
         for stage in stages {
-            let (table, (targets, asked)) = (&stage.plan()?.scan.table, self.targets(stage)?);
+            let table = &stage.plan()?.scan.table;
+            if self.snapshots_of(table).is_some() {
+                continue;
+            }
+            let (targets, asked) = self.targets(stage)?;
             ranges.extend(targets.into_iter().map(|target| (table.id, target.keys)));
             tables.push(Arc::clone(table));
             shards.extend(asked);
+        }
+        if tables.is_empty() {
+            return Ok(());
         }
         ranges.dedup();
         let (node, scope) = (self.node.clone(), self.scope.clone());
@@ -65,10 +69,16 @@ impl Gatherer {
         Ok(())
     }
 
+    /// The snapshots from which a table is read, if there are any.
+    pub(super) fn snapshots_of(&self, table: &Table) -> Option<&Snapshots> {
+        let shared = self.overlay.as_ref().and_then(|overlay| overlay.snapshot_of(table));
+        shared.map(|it| it.states()).or_else(|| self.snapshots.get())
+    }
+
     /// The shards that may have rows in these ranges: those of the snapshots, if there are any.
     pub(super) fn shards_of(&self, table: &Table, ranges: &[KeyRange]) -> BTreeSet<ShardId> {
         let ranges = ranges.iter();
-        match self.snapshots.get() {
+        match self.snapshots_of(table) {
             Some(snapshots) => ranges.flat_map(|keys| snapshots.shards_of(table, keys)).collect(),
             None => self.after_splits(
                 ranges.flat_map(|keys| self.node.reductions().shards_of(table, keys)).collect(),
@@ -90,7 +100,7 @@ impl Gatherer {
         meter: &Arc<Meter>,
     ) -> Result<(Option<Bytes>, Coverage)> {
         let table = &stage.plan()?.scan.table;
-        let reduced = match self.snapshots.get() {
+        let reduced = match self.snapshots_of(table) {
             Some(snapshots) => snapshots.reduce_with(table, stage, scope, meter).await,
             None => self.node.reduce_with(table, stage, scope, meter).await,
         };

@@ -36,7 +36,7 @@ pub(crate) struct Substitutes {
 }
 
 impl Gatherer {
-    /// Collects the substitutes of all stages, before the query runs.
+    /// Collects the substitutes of all stages and records their reads, before the query runs.
     pub(crate) async fn substitute(
         &self,
         overlay: &Overlay,
@@ -47,7 +47,12 @@ impl Gatherer {
             // This checks the permissions: a buffered row can reveal the stored one.
             self.targets(stage)?;
             let plan = stage.plan()?;
-            let rows = substitutes(overlay, &self.node, plan).await.map_err(raised)?;
+            let table = &plan.scan.table;
+            let revision = plan.scan.typed.as_ref().map(|schema| schema.revision);
+            if let Some(snapshot) = overlay.checked_snapshot_of(table, revision).map_err(raised)? {
+                snapshot.record(table, &self.stored_ranges(plan)?);
+            }
+            let rows = substitutes(overlay, plan).map_err(raised)?;
             if stage.hidden().is_empty() {
                 continue;
             }

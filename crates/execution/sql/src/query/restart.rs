@@ -54,7 +54,9 @@ impl Sql {
 impl Restartable {
     /// Returns the first batch. After a restart, `answer` continues with the new attempt.
     async fn first_rows(self, answer: &mut Answer) -> Result<Option<RecordBatch>, SqlError> {
-        let mut losses = 0..RESTARTS_MAX;
+        // A transaction cannot take another snapshot.
+        let is_shared = self.sql.overlay.as_ref().is_some_and(|it| it.snapshot().is_some());
+        let mut losses = 0..if is_shared { 0 } else { RESTARTS_MAX };
         for _ in 0..SWITCHES_MAX {
             let lost = match answer.batches.try_next().await {
                 Err(SqlError::Request(

@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 
 use super::{Request, Sql};
 use crate::gather::Gatherer;
+use crate::overlay::Overlay;
 use crate::statistics::Sampler;
 use crate::statistics::cache::Cache;
 
@@ -24,13 +25,18 @@ impl Sql {
 
     pub(super) fn sampler(&self, request: &Request) -> Sampler {
         Sampler {
-            gatherer: self.gatherer(request, request.asked.within / SAMPLE_TIME_DIVISOR),
+            gatherer: self.gatherer(request, request.asked.within / SAMPLE_TIME_DIVISOR, None),
             account: Arc::clone(&request.account),
             modules: Arc::clone(self.functions.modules()),
         }
     }
 
-    pub(super) fn gatherer(&self, request: &Request, within: Duration) -> Arc<Gatherer> {
+    pub(super) fn gatherer(
+        &self,
+        request: &Request,
+        within: Duration,
+        overlay: Option<Overlay>,
+    ) -> Arc<Gatherer> {
         let Request { asked, report, .. } = request;
         Arc::new(Gatherer {
             node: self.node.clone(),
@@ -38,6 +44,7 @@ impl Sql {
             meter: Arc::clone(&report.meter),
             lock_timeout: request.lock_timeout,
             snapshots: std::sync::OnceLock::new(),
+            overlay,
             reports: Arc::default(),
             samples: parking_lot::Mutex::default(),
             accesses: parking_lot::Mutex::default(),

@@ -186,15 +186,15 @@ impl Block<'_> {
             transaction.store(table.id).await?;
             return Ok(());
         }
+        if !transaction.release_snapshot() {
+            return Err(needs_commit("altering a table after using rows above READ COMMITTED"));
+        }
         // A rollback could not bring back the old values, and a retry would change them twice.
         if !transaction.only_fills(table.id, self.request).await? {
             return Err(needs_commit("altering a table after deleting or overwriting its data"));
         }
         if !transaction.has_written(table.id) {
             return Ok(());
-        }
-        if transaction.overlay().is_repeatable() {
-            return Err(needs_commit("altering a table after writing it above READ COMMITTED"));
         }
         // The early commit would end the table's guards.
         if transaction.overlay().reads().has_locked_in(table.id) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::route::slot_of;
-use breccia_node::{StatementId, TableStep};
+use breccia_node::{StatementId, TableStep, TransactionSnapshot};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_reader::overlay::Seen;
 use breccia_resources::memory::REQUEST_COPIES;
@@ -35,7 +35,7 @@ impl Statements {
                 return Box::pin(self.commit_definitions(transaction, request)).await;
             }
             let steps = request.interruptible(transaction.steps(None)).await?;
-            transaction.send(steps).await
+            transaction.commit(steps).await
         }))
     }
 }
@@ -43,7 +43,7 @@ impl Statements {
 impl Transaction {
     /// Commits the edits of one table now, so that no rollback undoes them.
     pub(crate) async fn flush(&self, table: TableId) -> Result<()> {
-        self.send(self.steps(Some(table)).await?).await?;
+        self.send(self.steps(Some(table)).await?, None).await?;
         self.discard(table);
         Ok(())
     }
@@ -51,11 +51,10 @@ impl Transaction {
     /// Returns the steps for one table or for all, once there is memory to send them.
     pub(super) async fn steps(&self, only: Option<TableId>) -> Result<Vec<TableStep>> {
         let mut steps = self.buffer.lock().steps(only);
-        // A transaction that has only read one row is serializable at the time of that read.
-        if only.is_none()
-            && self.isolation.guards_reads()
-            && !self.has_defined()
-            && matches!(steps.as_slice(), [TableStep { step: Step::Check { .. }, .. }])
+        // A transaction that changes nothing takes effect at its snapshot.
+        if self.has_snapshot()
+            && !has_edits(&steps)
+            && !self.buffer.lock().overlay.reads().has_locked()
         {
             steps.clear();
         }
@@ -64,10 +63,25 @@ impl Transaction {
         Ok(steps)
     }
 
-    pub(super) async fn send(&self, steps: Vec<TableStep>) -> Result<()> {
-        let writes = steps.iter().any(|it| matches!(it.step, Step::Edit(_)));
-        let id = if writes { self.id_for(&steps) } else { None };
-        let Err(error) = self.node.transactions().edit(steps, id).await else { return Ok(()) };
+    /// Commits the last steps, which must be valid for the snapshot if there is one.
+    pub(super) async fn commit(&self, steps: Vec<TableStep>) -> Result<()> {
+        let snapshot = self.snapshot().filter(|_| !steps.is_empty());
+        self.send(steps, snapshot.as_deref()).await
+    }
+
+    async fn send(
+        &self,
+        steps: Vec<TableStep>,
+        snapshot: Option<&TransactionSnapshot>,
+    ) -> Result<()> {
+        let writes = has_edits(&steps);
+        let sent = if let Some(snapshot) = snapshot {
+            Box::pin(snapshot.commit(&self.node, steps)).await
+        } else {
+            let id = if writes { self.id_for(&steps) } else { None };
+            self.node.transactions().edit(steps, id).await.map(drop)
+        };
+        let Err(error) = sent else { return Ok(()) };
         Err(match error {
             RequestError::GuardFailed { .. } => conflict("a concurrent update"),
             RequestError::TableDropped { .. } | RequestError::SchemaChanged { .. } => {
@@ -76,6 +90,10 @@ impl Transaction {
                 conflict("a concurrent change to a table")
             }
             RequestError::TransactionTooLarge { .. } => outgrown(),
+            // The edits have succeeded on the rows of the snapshot.
+            error @ RequestError::Violation(_) if snapshot.is_some() => {
+                conflict("a concurrent update").with_detail(error_of(error).message())
+            }
             error if writes => self.interpret(error_of(error)),
             error => definite(error),
         })
@@ -99,8 +117,7 @@ impl Transaction {
 
     /// A duplicate is a conflict if the transaction has acted on the absence of the other row.
     fn interpret(&self, error: Error) -> Error {
-        let has_looked = self.isolation.guards_reads() || self.buffer.lock().has_arbitrated;
-        if has_looked && error.state() == SqlState::UNIQUE_VIOLATION {
+        if self.buffer.lock().has_arbitrated && error.state() == SqlState::UNIQUE_VIOLATION {
             return conflict("a concurrent insert").with_detail(error.message());
         }
         error
@@ -124,6 +141,10 @@ impl Buffer {
         }
         steps
     }
+}
+
+fn has_edits(steps: &[TableStep]) -> bool {
+    steps.iter().any(|it| matches!(it.step, Step::Edit(_)))
 }
 
 pub(super) fn conflict(cause: &str) -> Error {

@@ -98,8 +98,8 @@ impl Transaction {
         };
         let buffer = self.buffer.lock();
         let reads = buffer.overlay.reads();
-        let has_used_rows = !reads.is_empty() || buffer.size().steps > 0;
-        let conflicting = if self.isolation.guards_reads() && has_used_rows {
+        let has_read = buffer.overlay.snapshot().is_some_and(|snapshot| snapshot.is_used());
+        let conflicting = if self.has_snapshot() && (has_read || buffer.size().steps > 0) {
             "reading or writing rows above READ COMMITTED"
         } else if reads.has_locked() {
             "FOR UPDATE or FOR SHARE"
@@ -109,6 +109,8 @@ impl Transaction {
         let what = format!("{conflicting} in a transaction that also {removal}");
         let hint = if is_load {
             "Load the table in a transaction of its own."
+        } else if replaced.is_none() {
+            "Make that change in a transaction of its own."
         } else {
             "Make that change in a transaction of its own, or empty a table with DELETE."
         };
@@ -179,7 +181,7 @@ impl Statements {
         if publish(&tables, &additions).await? {
             done.push("the new tables".to_owned());
         }
-        transaction.send(steps).await?;
+        transaction.commit(steps).await?;
         if transaction.size().steps > 0 {
             done.push("the writes to existing tables".to_owned());
         }

@@ -6,12 +6,13 @@ use breccia_node::Identity;
 use breccia_postgres_values::{Error, SqlState};
 use breccia_schema::{Key, UniqueValue, violation};
 use breccia_shard::typed::RowCodec;
-use breccia_types::edit::{Changed, Edit, IfPresent};
+use breccia_types::edit::{Changed, Edit, IfAbsent, IfPresent};
 use breccia_types::kv::Row;
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use breccia_types::{RequestError, Table};
 use bytes::Bytes;
 
+use super::commit::conflict;
 use super::log::Log;
 use super::trial::Trial;
 use super::{Size, Transaction};
@@ -44,6 +45,7 @@ impl Transaction {
             return Err(RequestError::SchemaChanged { id: table.id });
         }
         self.check_revision(table, revision)?;
+        self.take_snapshot().await.map_err(rejection)?;
         self.node.transactions().admit(table, &edits).await.map_err(failed_read)?;
         let mark = self.mark();
         let mut trial = Trial::new(codec, reveals_rows, self.tick());
@@ -117,19 +119,9 @@ impl Transaction {
         let overlay = self.overlay();
         let is_new = |key: &Bytes| overlay.get(table.id, key).is_none();
         let keys = Vec::from_iter(edits.iter().map(|edit| edit.key.clone()).filter(is_new));
-        // A repeatable read verifies all earlier reads, which would make a batch quadratic.
-        let rows = if self.isolation.guards_reads() && trial.reveals_rows && !only_inserts {
-            Box::pin(overlay.reads().read(&self.node, table, &keys)).await.map_err(rejection)?
-        } else {
-            self.fetch(table, &keys).await?
-        };
-        if self.isolation.guards_reads() {
-            for (key, row) in keys.iter().zip(&rows) {
-                overlay
-                    .reads()
-                    .record(table, key, row.as_ref().map(|row| &row.value))
-                    .map_err(rejection)?;
-            }
+        let rows = self.fetch(table, &keys).await?;
+        if edits.iter().any(is_insert) {
+            self.check_present(table, &rows).await?;
         }
         let mut rows = rows.into_iter();
         Ok(edits
@@ -138,14 +130,24 @@ impl Transaction {
             .collect())
     }
 
+    /// Fails if one of these rows of the snapshot is gone, so that its key is no duplicate.
+    pub(crate) async fn check_present(&self, table: &Table, rows: &[Option<Row>]) -> Result<()> {
+        if !self.has_snapshot() || self.is_private(table.id) {
+            return Ok(());
+        }
+        let keys = Vec::from_iter(rows.iter().flatten().map(|row| row.key.clone()));
+        let node = self.node.asked_by(Identity::Internal);
+        let present = node.scans().get_latest(table, &keys, TRANSACTION_BYTES_MAX).await;
+        if present.map_err(failed_read)?.iter().all(Option::is_some) {
+            return Ok(());
+        }
+        Err(rejection(conflict("a concurrent delete")))
+    }
+
     /// Reads as a shard does for an admitted edit, which need not have the permission to read.
     async fn fetch(&self, table: &Table, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
         let node = self.node.asked_by(Identity::Internal);
-        let rows = match keys {
-            [] => Ok(Vec::new()),
-            [key] => node.get(table, key).await.map(|row| vec![row]),
-            keys => node.scans().get_latest(table, keys, TRANSACTION_BYTES_MAX).await,
-        };
+        let rows = self.committed(&node, table, keys).await;
         rows.map_err(|error| match error {
             RequestError::InvalidArgument { argument: "keys", .. } => {
                 RequestError::TransactionTooLarge {
@@ -207,14 +209,25 @@ impl Transaction {
         let overlay = self.overlay();
         for holder in &mut rows {
             holder.take_if(|row| overlay.get(table.id, &row.key).is_some());
-            if let Some(row) = holder
-                && self.isolation.guards_reads()
-                && !row.value.is_empty()
-            {
-                overlay.reads().record(table, &row.key, Some(&row.value)).map_err(rejection)?;
-            }
+        }
+        if let Some(snapshot) = overlay.snapshot_of(table) {
+            snapshot.record_unique(table.id, values);
+            self.check_visible(table, &rows).await?;
         }
         Ok(rows)
+    }
+
+    /// Fails unless the snapshot has these present rows. One that the user may not read is empty.
+    async fn check_visible(&self, table: &Table, rows: &[Option<Row>]) -> Result<()> {
+        let keys = Vec::from_iter(rows.iter().flatten().map(|row| row.key.clone()));
+        let visible = self.fetch(table, &keys).await?;
+        let is_same = |(present, visible): (&Row, Option<Row>)| {
+            visible.is_some_and(|it| present.value.is_empty() || it.value == present.value)
+        };
+        if rows.iter().flatten().zip(visible).all(is_same) {
+            return Ok(());
+        }
+        Err(rejection(conflict("a concurrent update")))
     }
 
     /// Turns the committed rows of `keys` into those that this transaction sees.
@@ -229,12 +242,15 @@ impl Transaction {
         for (key, row) in keys.iter().zip(rows) {
             if let Some(entry) = log.and_then(|log| log.latest(key)) {
                 *row = entry.read_back(table, &buffer.overlay)?;
-            } else if self.isolation.guards_reads() {
-                buffer.overlay.reads().record(table, key, row.as_ref().map(|row| &row.value))?;
             }
         }
         Ok(())
     }
+}
+
+fn is_insert(edit: &Edit) -> bool {
+    edit.action.if_absent == IfAbsent::Insert
+        && matches!(edit.action.if_present, IfPresent::Fail | IfPresent::Skip)
 }
 
 /// Keeps a read's timeout from being taken for the unknown outcome of a write.

@@ -169,13 +169,17 @@ impl Execution<'_> {
     }
 
     pub(super) async fn stored_rows(&self, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
-        let scans = self.statements.node.scans();
-        let reading = scans.get_latest(&self.table, keys, TRANSACTION_BYTES_MAX);
-        let mut rows = reading.await.map_err(|error| match error {
+        let node = &self.statements.node;
+        let found = match self.request.transaction {
+            Some(transaction) => transaction.committed(node, &self.table, keys).await,
+            None => node.scans().get_latest(&self.table, keys, TRANSACTION_BYTES_MAX).await,
+        };
+        let mut rows = found.map_err(|error| match error {
             RequestError::InvalidArgument { argument: "keys", .. } => too_large(self.write),
             error => definite(error),
         })?;
         if let Some(transaction) = self.request.transaction {
+            transaction.check_present(&self.table, &rows).await.map_err(definite)?;
             transaction.substitute(&self.table, keys, &mut rows)?;
         }
         Ok(rows)

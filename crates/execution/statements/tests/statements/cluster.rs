@@ -30,7 +30,10 @@ use futures::TryStreamExt;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) async fn node() -> Node {
-    let mut config = NodeConfig { shards: Some(SHARDS), ..NodeConfig::in_memory() };
+    open(NodeConfig { shards: Some(SHARDS), ..NodeConfig::in_memory() }).await
+}
+
+pub(crate) async fn open(mut config: NodeConfig) -> Node {
     configure(&mut config);
     let node = Node::open(config).await.unwrap();
     node.passes().set_evaluator(Arc::new(PassEvaluator));
@@ -167,6 +170,9 @@ impl Client {
 
     async fn select(&self, sql: &str, host: &TestHost) -> Result<Vec<String>> {
         let analyzed = analyze(&QuerySyntax::parse(sql)?, &[], &host.scope())?;
+        if let Some(transaction) = &self.transaction {
+            transaction.take_snapshot().await?;
+        }
         let reader = match self.overlay.clone() {
             overlay @ Some(_) => breccia_reader::open(
                 self.node.clone(),

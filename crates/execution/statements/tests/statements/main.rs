@@ -10,6 +10,7 @@ mod ddl;
 mod explain;
 mod extensions;
 mod interactions;
+mod isolation;
 mod joins;
 mod overlay;
 mod own;

@@ -160,46 +160,6 @@ async fn for_update_guards_exactly_the_returned_rows() {
 }
 
 #[tokio::test]
-async fn repeatable_reads_keep_their_values_and_never_show_skew() {
-    for mut twins in Twins::both().await {
-        twins.overlay.set_repeatable(true);
-        for condition in ["true", "k < 3", "n = 1", "k = 1 or n = 2", "k = (select min(k) from u)"]
-        {
-            let answer = twins.read(&format!("select * from t where {condition}")).await;
-            assert_eq!(answer, "error 0A000", "{condition}");
-        }
-        twins.write("update u set n = 30 where k = 3").await;
-        assert_eq!(twins.read("select n from t where k = 1 and g = 9").await, "");
-        assert_eq!(twins.read("select sum(n) from t where k in (2, 3, 99)").await, "32");
-        assert_eq!(twins.guarded().await, "t1 t2 t3 t99");
-        twins.client.run("update t set n = 0 where k in (1, 4)").await.unwrap();
-        twins.client.run("insert into t values (99, 99)").await.unwrap();
-        for output in ["n", "sum(n)"] {
-            assert_eq!(
-                twins.read(&format!("select {output} from t where k in (1, 99)")).await,
-                "1"
-            );
-            assert_eq!(
-                twins.read(&format!("select {output} from t where k = 4")).await,
-                "error 40001"
-            );
-        }
-    }
-}
-
-#[tokio::test]
-async fn an_empty_string_is_a_key_for_repeatable_reads() {
-    for mut twins in Twins::both().await {
-        twins.client.run("create table e (k text primary key, n int)").await.unwrap();
-        twins.client.run("insert into e values ('', 1), ('a', 2)").await.unwrap();
-        twins.overlay.set_repeatable(true);
-        assert_eq!(twins.read("select n from e where k = ''").await, "1");
-        twins.client.run("update e set n = 5 where k = ''").await.unwrap();
-        assert_eq!(twins.read("select sum(n) from e where k = ''").await, "1");
-    }
-}
-
-#[tokio::test]
 async fn buffered_rows_need_the_permission_to_read_their_keys() {
     for mut twins in Twins::both().await {
         twins.write("update u set n = n + 1 where k <= 2").await;

@@ -238,7 +238,7 @@ async fn writes_and_transactions_can_use_them() {
         select count(*) from states('searches') => 2
         commit => COMMIT"#;
     check(&client.begin(Isolation::ReadCommitted), lines).await;
-    let lines = r#"select n from "daily:previous" where _key = '0' => error 0A000"#;
+    let lines = r#"select n from "daily:previous" where _key = '0' => 1"#;
     check(&client.begin(Isolation::Serializable), lines).await;
 }
 

@@ -57,7 +57,7 @@ async fn play_at(client: &Client, schedule: &str, isolation: Isolation) {
     for line in schedule.lines().skip(1) {
         let (name, rest) = line.split_once(' ').unwrap();
         let (sql, results) = rest.split_once(" => ").unwrap();
-        let (lower, higher) = results.split_once(" / ").unwrap_or((results, results));
+        let results = Vec::from_iter(results.split(" / "));
         let begin =
             || Session { client: client.begin(isolation), savepoint: None, has_ended: false };
         let session = sessions.entry(name).or_insert_with(begin);
@@ -65,7 +65,7 @@ async fn play_at(client: &Client, schedule: &str, isolation: Isolation) {
             continue;
         }
         let answer = if name == "-" { client.answer(sql).await } else { session.answer(sql).await };
-        let expected = if isolation.guards_reads() { higher } else { lower };
+        let expected = results[(isolation as usize).min(results.len() - 1)];
         assert_eq!(answer, expected, "{isolation:?}: {line}\n{schedule}");
     }
 }

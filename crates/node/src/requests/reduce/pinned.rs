@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout_at};
 use super::{LocalReducer, internal};
 use crate::requests::memory::reply_bytes;
 use crate::requests::pending::is_stale;
-use crate::requests::snapshots::pin::{IN_DOUBT, Pin, Wanted};
+use crate::requests::snapshots::pin::{IN_DOUBT, Pin, Wanted, WantedRows};
 use crate::requests::snapshots::wire::{Grant, Lease, LockTimeout, SnapshotRequest};
 
 /// The time that a shard keeps for saying why it cannot be read.
@@ -33,10 +33,23 @@ impl LocalReducer {
         let mut partial = Bytes::new();
         match request {
             SnapshotRequest::Take(ranges, lock_timeout) => {
-                let (pin, validity) =
-                    self.pin(shard, Wanted { ranges, lock_timeout }, &work).await?;
-                let lease = self.leases.grant(shard, Arc::new(pin))?;
-                partial = Grant { lease, validity }.encode();
+                let wanted = Wanted { rows: WantedRows::Ranges(ranges), lock_timeout };
+                partial = self.take(shard, wanted, &work).await?;
+            }
+            SnapshotRequest::TakeAll(versioned, lock_timeout) => {
+                let wanted = Wanted { rows: WantedRows::All { versioned }, lock_timeout };
+                partial = self.take(shard, wanted, &work).await?;
+            }
+            SnapshotRequest::Validate(lease, validation) => {
+                let pin = self.leases.get(shard, &[lease])?;
+                partial = pin.validate(&self.local, validation).await?.encode();
+            }
+            SnapshotRequest::Describe(token) => {
+                partial = self.exports.get(token).unwrap_or_default();
+            }
+            SnapshotRequest::Share(leases) => {
+                let lease = self.leases.grant(shard, self.leases.get(shard, &leases)?)?;
+                partial = Grant { lease, validity: Validity::default() }.encode();
             }
             SnapshotRequest::Advance(leases, until) => {
                 let pin = self.leases.get(shard, &leases)?;
@@ -71,6 +84,12 @@ impl LocalReducer {
         Ok(Part { partial: Some(partial), ..Part::default() })
     }
 
+    async fn take(&self, shard: ShardId, wanted: Wanted, work: &Work) -> Result<Bytes, LocalError> {
+        let (pin, validity) = self.pin(shard, wanted, work).await?;
+        let lease = self.leases.grant(shard, Arc::new(pin))?;
+        Ok(Grant { lease, validity }.encode())
+    }
+
     async fn pin(
         &self,
         shard: ShardId,
@@ -78,7 +97,9 @@ impl LocalReducer {
         work: &Work,
     ) -> Result<(Pin, Validity), LocalError> {
         let found = self.local.readable(shard, work.consistency).await?;
-        wanted.ranges.iter().try_for_each(|(table, _)| self.form(*table).map(drop))?;
+        if let WantedRows::Ranges(ranges) = &wanted.rows {
+            ranges.iter().try_for_each(|(table, _)| self.form(*table).map(drop))?;
+        }
         // The reader may already have seen another row of a transaction that is pending here.
         if !found.data.locks().is_empty() && !is_stale(work.consistency) {
             let (until, term) = (found.data.written_until(), found.group.leads_in());
@@ -99,8 +120,8 @@ impl LocalReducer {
         lock_timeout: LockTimeout,
         work: &Work,
     ) -> Result<Pin, LocalError> {
-        let ranges = vec![(work.order.table.id, work.order.keys.clone())];
-        let (pin, validity) = self.pin(shard, Wanted { ranges, lock_timeout }, work).await?;
+        let rows = WantedRows::Ranges(vec![(work.order.table.id, work.order.keys.clone())]);
+        let (pin, validity) = self.pin(shard, Wanted { rows, lock_timeout }, work).await?;
         if !validity.is_snapshot(1, Duration::ZERO)
             && pin.advance(&self.local, validity.applied, work.consistency).await?.is_none()
         {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use breccia_router::{Consistency, LocalError};
 use breccia_shard::replay;
+use breccia_shard::transactions::LockTable;
 use breccia_store::HeldSnapshot;
 use breccia_types::reduce::KeyRange;
 use breccia_types::validity::Validity;
@@ -16,6 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use super::wire::LockTimeout;
 use crate::requests::local::{LocalExecutor, malformed};
+use crate::storage::history::Mark;
 use crate::storage::local::LocalShard;
 use crate::storage::tails::Tail;
 
@@ -27,14 +29,50 @@ pub(crate) const IN_DOUBT: &str = "it has rows of a transaction whose outcome is
 
 /// The rows that a reader needs, and how long it waits for a transaction that has locked one.
 pub(crate) struct Wanted {
-    pub(crate) ranges: Vec<(TableId, KeyRange)>,
+    pub(crate) rows: WantedRows,
     pub(crate) lock_timeout: LockTimeout,
+}
+
+pub(crate) enum WantedRows {
+    /// The rows of one statement.
+    Ranges(Vec<(TableId, KeyRange)>),
+    /// All rows, for a transaction.
+    All { versioned: Vec<TableId> },
+}
+
+impl WantedRows {
+    /// Whether a part that was prepared before `until` writes one of the rows.
+    fn are_pending(&self, locks: &LockTable, until: Timestamp) -> bool {
+        match self {
+            Self::Ranges(ranges) => ranges.iter().any(|(table, keys)| {
+                locks.has_pending_writes(*table, keys)
+                    && locks.has_writes_before(until, &[*table], keys)
+            }),
+            Self::All { .. } => {
+                locks.parts().any(|part| part.prepared_at < until && part.writes().next().is_some())
+            }
+        }
+    }
+
+    /// The tables whose old versions must be kept.
+    fn tables(&self) -> Vec<TableId> {
+        match self {
+            Self::Ranges(ranges) => {
+                let mut tables = Vec::from_iter(ranges.iter().map(|(table, _)| *table));
+                tables.dedup();
+                tables
+            }
+            Self::All { versioned } => versioned.clone(),
+        }
+    }
 }
 
 /// A state of a replica, which can be advanced until it is first read.
 pub(crate) struct Pin {
     pub(crate) shard: LocalShard,
     wanted: Wanted,
+    /// The start of the later writes, if the pin is for a transaction.
+    pub(super) mark: Option<Mark>,
     /// The term in which this replica was the leader, unless the read is stale.
     term: Option<u64>,
     state: Mutex<State>,
@@ -55,18 +93,22 @@ impl Pin {
         shard: LocalShard,
         wanted: Wanted,
     ) -> Result<(Self, Validity), LocalError> {
-        let ranges = &wanted.ranges;
-        let (term, tail) = (shard.group.leads_in(), Some(shard.data.tails.open()));
-        let validity = local.validity_of(&shard, |locks| {
-            ranges.iter().any(|(table, keys)| locks.has_pending_writes(*table, keys))
-        });
-        let mut tables = Vec::from_iter(ranges.iter().map(|(table, _)| *table));
-        tables.dedup();
+        let term = shard.group.leads_in();
+        let tail = Some(shard.data.tails.open());
+        let mark = matches!(wanted.rows, WantedRows::All { .. }).then(|| shard.data.history.mark());
+        let validity =
+            local.validity_of(&shard, |locks| wanted.rows.are_pending(locks, Timestamp::MAX));
+        let tables = wanted.rows.tables();
         let snapshot = shard.data.engine().held_snapshot(local.clock.now(), &tables);
         let snapshot = snapshot.ok_or_else(|| malformed("the engine cannot hold snapshots"))?;
         let applied = shard.data.written_until();
         let state = Mutex::new(State { snapshot, tail, is_advanced: false });
-        Ok((Self { shard, wanted, term, state }, Validity { applied, ..validity }))
+        Ok((Self { shard, wanted, mark, term, state }, Validity { applied, ..validity }))
+    }
+
+    /// Whether a table of a transaction's pin is versioned.
+    pub(super) fn is_versioned(&self, table: TableId) -> bool {
+        matches!(&self.wanted.rows, WantedRows::All { versioned } if versioned.contains(&table))
     }
 
     /// Returns the state, which no longer changes.
@@ -116,20 +158,17 @@ impl LocalShard {
     /// ranges. Returns whether the term has lasted.
     pub(crate) async fn await_parts(
         &self,
-        Wanted { ranges, lock_timeout }: &Wanted,
+        Wanted { rows, lock_timeout }: &Wanted,
         until: Timestamp,
         term: Option<u64>,
     ) -> Result<bool, RequestError> {
-        let is_pending = |(table, keys): &(TableId, KeyRange)| {
-            let locks = self.data.locks().read();
-            locks.has_pending_writes(*table, keys)
-                && locks.has_writes_before(until, &[*table], keys)
-        };
-        let (began, mut is_counted) = (Instant::now(), false);
+        let began = Instant::now();
+        let mut is_counted = false;
         loop {
             let mut changed = pin!(self.data.tails.locks_changed.notified());
             changed.as_mut().enable();
-            let (must_wait, is_current) = (ranges.iter().any(is_pending), self.is_led_in(term));
+            let must_wait = rows.are_pending(&self.data.locks().read(), until);
+            let is_current = self.is_led_in(term);
             if !must_wait || !is_current {
                 return Ok(is_current);
             }

@@ -5,18 +5,19 @@ use std::sync::Arc;
 
 use breccia_resources::memory::retain_reads;
 use breccia_ring::Placement;
-use breccia_router::{Consistency, LocalError, ShardRead, without_margin};
+use breccia_router::{Consistency, LocalError, ShardRead};
 use breccia_shard::kv::codec::{decode_read, decode_read_reply, encode_read, encode_read_reply};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::reduce::{Gaps, KeyRange, Scope};
 use breccia_types::validity::Validity;
 use breccia_types::wire::{Reader, Writer};
-use breccia_types::{RequestError, ServiceId, ShardId, Table};
+use breccia_types::{RequestError, ServiceId, ShardId, Slot, Table};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Snapshots;
+use super::transaction::scope;
 use super::wire::SnapshotRequest;
 use crate::base::context;
 use crate::handles::ScansHandle;
@@ -34,6 +35,8 @@ pub(crate) enum RowView {
     Observed(Mutex<Observed>),
     /// From a snapshot, whose shards are those of `placement`.
     Pinned { snapshots: Snapshots, table: Arc<Table>, placement: Arc<Placement> },
+    /// From a snapshot of all tables. Only gets are supported.
+    Transaction(Arc<Snapshots>),
 }
 
 #[derive(Default)]
@@ -73,10 +76,9 @@ impl ScansHandle {
     ) -> Result<Node, RequestError> {
         let table = Arc::new(table.clone());
         loop {
-            let scope = Scope { within: without_margin(context::time_left()), ..Scope::default() };
             let ranges = ranges.iter().map(|keys| (table.id, keys.clone())).collect();
             let tables = std::slice::from_ref(&table);
-            let snapshots = Snapshots::take_ranges(&self.node, (tables, ranges), shards, &scope)
+            let snapshots = Snapshots::take_ranges(&self.node, (tables, ranges), shards, &scope())
                 .await
                 .map_err(|error| self.node.access().reasons().of(error))?;
             let placement = self.node.placement();
@@ -122,6 +124,12 @@ impl RowView {
         !is_repeated && validity.is_snapshot(shards.len(), began.elapsed())
     }
 
+    /// Returns the shard that had a slot when a transaction took its snapshot.
+    pub(crate) fn former_shard_of(&self, slot: Slot) -> Option<ShardId> {
+        let Self::Transaction(snapshots) = self else { return None };
+        Some(snapshots.shard_of(slot))
+    }
+
     pub(crate) async fn read(
         &self,
         node: &Node,
@@ -129,7 +137,11 @@ impl RowView {
         read: &KvRead,
     ) -> Result<KvReadReply, RequestError> {
         let reply = match self {
-            Self::Pinned { snapshots, table, .. } => snapshots.rows(table, shard, read).await?,
+            Self::Pinned { snapshots, table, .. } if read.table.id == table.id => {
+                snapshots.rows(shard, read).await?
+            }
+            Self::Pinned { .. } => return Err(lacks_rows()),
+            Self::Transaction(snapshots) => snapshots.rows(shard, read).await?,
             Self::Observed(observed) => {
                 node.check_in_service(shard)?;
                 let (request, consistency) = (encode_read(read), node.consistency);
@@ -149,20 +161,16 @@ impl RowView {
 }
 
 impl Snapshots {
-    async fn rows(
-        &self,
-        table: &Table,
-        shard: ShardId,
-        read: &KvRead,
-    ) -> Result<Bytes, RequestError> {
-        let lease = self.leases.get(&shard).filter(|_| read.table.id == table.id);
-        let lease =
-            *lease.ok_or_else(|| RequestError::internal("the snapshot lacks these rows"))?;
-        let scope = Scope { within: without_margin(context::time_left()), ..Scope::default() };
+    async fn rows(&self, shard: ShardId, read: &KvRead) -> Result<Bytes, RequestError> {
+        let lease = *self.leases.get(&shard).ok_or_else(lacks_rows)?;
         let request = SnapshotRequest::Rows(vec![lease], encode_read(read));
-        let work = self.work(table, &request, &scope, &Arc::default());
+        let work = self.work(&self.node.inner.redis, &request, &scope(), &Arc::default());
         Ok(self.reduce_pinned(&[lease], &work, Gaps::Refuse).await?.partial.unwrap_or_default())
     }
+}
+
+fn lacks_rows() -> RequestError {
+    RequestError::internal("the snapshot lacks these rows")
 }
 
 impl LocalExecutor {

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use breccia_shard::transactions::Attempt;
 use breccia_types::reduce::{KeyRange, Order};
 use breccia_types::validity::Validity;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{NodeId, ReductionId, RequestError, ShardId, TableId, Timestamp};
 use bytes::Bytes;
+
+use super::reads::ShardReads;
 
 /// The reduction whose request is a [`SnapshotRequest`].
 pub(crate) const REDUCTION: ReductionId = ReductionId::new(100);
@@ -49,6 +52,33 @@ pub(crate) enum SnapshotRequest {
         request: Bytes,
         lock_timeout: LockTimeout,
     },
+    /// Like `Take`, for a transaction, which may read any table. The list has the versioned ones.
+    TakeAll(Vec<TableId>, LockTimeout),
+    /// Looks for conflicts in one shard. The partial is a [`Verdict`].
+    Validate(Lease, Validation),
+    /// Asks a node about a snapshot that it has exported. The partial is empty if there is none.
+    Describe(u64),
+    /// Grants further leases on the same pins. A partial is a concatenation of [`Grant`]s.
+    Share(Vec<Lease>),
+}
+
+/// The part of a prepared transaction that one shard validates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Validation {
+    /// The attempt whose part has the locked rows.
+    pub(super) attempt: Attempt,
+    /// The timestamp before which all commands count.
+    pub(super) until: Timestamp,
+    pub(super) reads: ShardReads,
+}
+
+/// The result of a [`Validation`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Valid = 0,
+    Conflict = 1,
+    /// The holder has not seen all writes since the snapshot.
+    Unknown = 2,
 }
 
 /// The response of one shard.
@@ -69,13 +99,7 @@ impl SnapshotRequest {
         match self {
             Self::Take(ranges, lock_timeout) => {
                 to.put_u8(0);
-                to.put_many(ranges, |to, (table, keys)| {
-                    to.put_varint(table.get().into());
-                    to.put_bytes(&keys.prefix);
-                    for bound in [&keys.from, &keys.to] {
-                        to.put_option(bound.as_deref(), Writer::put_bytes);
-                    }
-                });
+                to.put_many(ranges, put_range);
                 to.put_option(*lock_timeout, Writer::put_duration);
             }
             Self::Read { leases, reduction, request } => {
@@ -103,6 +127,21 @@ impl SnapshotRequest {
                 to.put_bytes(request);
                 to.put_option(*lock_timeout, Writer::put_duration);
             }
+            Self::TakeAll(tables, lock_timeout) => {
+                to.put_u8(8);
+                to.put_many(tables, |to, table| to.put_varint(table.get().into()));
+                to.put_option(*lock_timeout, Writer::put_duration);
+            }
+            Self::Validate(lease, validation) => {
+                to.put_u8(9);
+                lease.put(&mut to);
+                validation.put(&mut to);
+            }
+            Self::Describe(token) => {
+                to.put_u8(10);
+                to.put_varint(*token);
+            }
+            Self::Share(leases) => put_leases(11, leases),
         }
         out.into()
     }
@@ -116,18 +155,9 @@ impl SnapshotRequest {
     fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut from = Reader::versioned(bytes, VERSION)?;
         let request = match from.take_u8()? {
-            0 => Self::Take(
-                from.take_many(4, |reader| {
-                    let (table, prefix) =
-                        (TableId::new(reader.take_number()?), reader.take_bytes()?);
-                    let from = reader.take_option(Reader::take_bytes)?;
-                    Ok((
-                        table,
-                        KeyRange { prefix, from, to: reader.take_option(Reader::take_bytes)? },
-                    ))
-                })?,
-                from.take_option(Reader::take_duration)?,
-            ),
+            0 => {
+                Self::Take(from.take_many(4, take_range)?, from.take_option(Reader::take_duration)?)
+            }
             1 => Self::Read {
                 leases: from.take_many(3, Lease::take)?,
                 reduction: ReductionId::new(from.take_number()?),
@@ -146,11 +176,68 @@ impl SnapshotRequest {
                 lock_timeout: from.take_option(Reader::take_duration)?,
             },
             7 => Self::Rows(from.take_many(3, Lease::take)?, from.take_bytes()?),
+            8 => Self::TakeAll(
+                from.take_many(1, take_table)?,
+                from.take_option(Reader::take_duration)?,
+            ),
+            9 => Self::Validate(Lease::take(&mut from)?, Validation::take(&mut from)?),
+            10 => Self::Describe(from.take_varint()?),
+            11 => Self::Share(from.take_many(3, Lease::take)?),
             tag => return Err(from.unknown("snapshot request", tag)),
         };
         from.finish()?;
         Ok(request)
     }
+}
+
+impl Validation {
+    fn put(&self, to: &mut Writer<'_>) {
+        self.attempt.put(to);
+        to.put_zigzag(self.until.as_micros());
+        to.put_many(&Vec::from_iter(&self.reads.keys), |to, (table, key)| {
+            to.put_varint(table.get().into());
+            to.put_bytes(key);
+        });
+        to.put_many(&self.reads.ranges, put_range);
+        to.put_many(&self.reads.searches, |to, search| to.put_bytes(search));
+    }
+
+    fn take(from: &mut Reader) -> Result<Self, DecodeError> {
+        let attempt = Attempt::take(from)?;
+        let until = Timestamp::from_micros(from.take_zigzag()?);
+        let keys = from.take_many(2, |from| Ok((take_table(from)?, from.take_bytes()?)))?;
+        let reads = ShardReads {
+            keys: keys.into_iter().collect(),
+            ranges: from.take_many(4, take_range)?,
+            searches: from.take_many(1, Reader::take_bytes)?,
+        };
+        Ok(Self { attempt, until, reads })
+    }
+}
+
+impl Verdict {
+    pub(crate) fn encode(self) -> Bytes {
+        vec![self as u8].into()
+    }
+
+    pub(super) fn decode(partial: Option<Bytes>) -> Result<Self, RequestError> {
+        let all = [Self::Valid, Self::Conflict, Self::Unknown];
+        let found = all.into_iter().find(|it| partial.as_deref() == Some(&[*it as u8]));
+        found.ok_or_else(|| RequestError::internal("a validation has no verdict"))
+    }
+}
+
+fn put_range(to: &mut Writer<'_>, (table, keys): &(TableId, KeyRange)) {
+    to.put_varint(table.get().into());
+    keys.put(to);
+}
+
+fn take_range(from: &mut Reader) -> Result<(TableId, KeyRange), DecodeError> {
+    Ok((take_table(from)?, KeyRange::take(from)?))
+}
+
+fn take_table(from: &mut Reader) -> Result<TableId, DecodeError> {
+    Ok(TableId::new(from.take_number()?))
 }
 
 impl Grant {
@@ -181,13 +268,13 @@ pub(super) fn take_all<T>(
 }
 
 impl Lease {
-    fn put(self, to: &mut Writer<'_>) {
+    pub(super) fn put(self, to: &mut Writer<'_>) {
         to.put_varint(self.shard.get().into());
         to.put_varint(self.node.get());
         to.put_varint(self.token);
     }
 
-    fn take(from: &mut Reader) -> Result<Self, DecodeError> {
+    pub(super) fn take(from: &mut Reader) -> Result<Self, DecodeError> {
         let (shard, node) = (ShardId::take(from)?, NodeId::new(from.take_varint()?));
         Ok(Self { shard, node, token: from.take_varint()? })
     }
@@ -216,6 +303,9 @@ mod tests {
                 &[2, 6, 4, 1, 9, 1, 3],
             ),
             (SnapshotRequest::Rows(leases(), nine()), &[2, 7, 1, 5, 6, 7, 1, 9]),
+            (SnapshotRequest::TakeAll(vec![TableId::new(4)], None), &[2, 8, 1, 4, 0]),
+            (SnapshotRequest::Describe(4), &[2, 10, 4]),
+            (SnapshotRequest::Share(leases()), &[2, 11, 1, 5, 6, 7]),
         ] {
             assert_eq!(request.encode(), bytes);
             assert_eq!(SnapshotRequest::decode(request.encode()), Ok(request));

@@ -77,6 +77,7 @@ impl MachineSource for LocalMachines {
         let data = self.data(shard).map_err(|error| storage_failed(&error))?;
         let opened = ShardMachine::open(data.engine(), self.services.clone());
         let mut machine = opened.map_err(|error| on_read_error(&data, &error))?;
+        data.history.interrupt();
         machine.share_locks(&data.locks);
         data.publish(&machine);
         data.feeds.reset(machine.applied().timestamp);
@@ -171,6 +172,7 @@ impl ReplicaMachine for LocalMachine {
         written.map_err(|error| self.store.on_write_error(&error))?;
         data.fuel_at_risk.fetch_add(prepared.fuel_used(), Ordering::Relaxed);
         data.tails.record(entries);
+        data.history.record(batch);
         let changed = prepared.take_changed();
         let had_locks = !data.locks.is_empty();
         let outcomes = self.machine.commit(prepared);
@@ -207,6 +209,7 @@ impl ReplicaMachine for LocalMachine {
 
     fn install(&mut self, from: &Path, position: &Bytes) -> Result<(), ApplyError> {
         let LocalStore { data, engine, .. } = self.store.as_ref();
+        data.history.interrupt();
         let imported = engine.import_shard(data.id, from);
         let imported = imported.map_err(|error| self.store.on_write_error(&error))?;
         let machine = self.open(&imported, position);

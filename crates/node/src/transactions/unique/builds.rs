@@ -62,6 +62,7 @@ pub(super) async fn commit_steps(
         former_homes: Vec::new(),
         timeout: TIMEOUT,
         lock_timeout: None,
+        validator: None,
     };
     Box::pin(commit(cluster, transaction)).await.map(drop)
 }

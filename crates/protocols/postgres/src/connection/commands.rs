@@ -64,6 +64,9 @@ impl Connection<'_> {
                 self.set(assignments, *is_local)?;
                 "SET"
             }
+            Command::SetSnapshot(identifier) => {
+                self.set_snapshot(identifier).await.map(|()| "SET")?
+            }
             Command::Reset(Some(name)) => {
                 self.set(&[Assignment { name: name.clone(), value: None }], false)?;
                 "RESET"

@@ -18,7 +18,7 @@ use crate::parameters;
 use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Prepared, Script, can_expand};
 use crate::request::{Bind, Frame, Parse, Request, Target, violation};
 use crate::response::Formats;
-use crate::transaction::Block;
+use crate::transaction::{Block, Transaction};
 
 /// Converts a parameter of a type, which is binary or text.
 type Decode<'a> = dyn Fn(&[u8], Type, bool) -> Result<Value> + 'a;
@@ -48,7 +48,13 @@ impl Connection<'_> {
                 }
                 self.socket.responses.push(&CloseComplete::new())
             }
-            Request::Flush => self.socket.flush().await,
+            Request::Flush => {
+                self.start_bound_portals(None).await?;
+                self.socket.flush().await
+            }
+            Request::Sync if self.transaction.as_ref().is_some_and(Transaction::is_explicit) => {
+                self.start_bound_portals(None).await
+            }
             Request::Sync => self.commit_implicit().await,
             Request::CopyInput => Ok(()),
         }
@@ -57,6 +63,7 @@ impl Connection<'_> {
     async fn on_query(&mut self, text: String) -> Result<()> {
         self.remove_statement("");
         self.portals.remove("");
+        self.start_bound_portals(None).await?;
         let script = self.script(text).await?;
         if let Some(prepared) = self.prepare_shared(&script, &[]).await? {
             return self.run_statement(prepared, true).await;
@@ -255,6 +262,7 @@ impl Connection<'_> {
     }
 
     async fn on_execute(&mut self, name: String, rows_max: i32) -> Result<()> {
+        self.start_bound_portals(Some(&name)).await?;
         let mut portal =
             self.portals.remove(&name).ok_or_else(|| unknown_portal("portal", &name))?;
         let limit = u64::try_from(rows_max).ok().filter(|&limit| limit > 0);

@@ -103,6 +103,30 @@ impl Connection<'_> {
         })
     }
 
+    /// Starts the queries of bound portals, except the one that is about to run. This precedes
+    /// anything by which a client could tell that their snapshots are later than their Bind messages.
+    pub(super) async fn start_bound_portals(&mut self, except: Option<&str>) -> Result<()> {
+        let bound = self.portals.iter().filter(|(_, portal)| portal.awaits_snapshot());
+        let names = bound.map(|(name, _)| name).filter(|name| except != Some(name.as_str()));
+        let due = Vec::from_iter(names.cloned());
+        if due.is_empty() || self.check_not_failed(None).is_err() {
+            return Ok(());
+        }
+        self.start_work()?;
+        self.transaction().is_at_last_statement = false;
+        for name in due {
+            let Some(mut portal) = self.portals.remove(&name) else { continue };
+            let starting = async {
+                let mut rows = self.take_rows(&mut portal).await?;
+                rows.fill(self.socket).await.map(|()| rows)
+            };
+            let started = Box::pin(starting).await;
+            portal.state = started.map_or_else(PortalState::Failed, PortalState::Open);
+            self.portals.insert(name, portal);
+        }
+        Ok(())
+    }
+
     /// Starts or continues a portal, and sends at most `limit` rows.
     pub(super) async fn run_portal(
         &mut self,
@@ -153,6 +177,7 @@ impl Connection<'_> {
         match std::mem::replace(&mut portal.state, PortalState::Spent) {
             // Reading the catalog checks that the user's credentials are still valid.
             PortalState::Open(rows) => self.catalog().await.map(|_| rows),
+            PortalState::Failed(error) => Err(error),
             PortalState::Unstarted
                 if portal.prepared.command.is_none() && portal.prepared.plan.is_some() =>
             {

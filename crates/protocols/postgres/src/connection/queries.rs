@@ -20,7 +20,7 @@ impl<'s> Connection<'s> {
         plan: &Arc<Plan>,
         parameters: &Arc<[Value]>,
     ) -> Result<Rows> {
-        self.admit_query(plan)?;
+        self.admit_query(plan).await?;
         let cancel = CancellationToken::new();
         let execution = self.execution(&cancel, &drop).await?;
         let options = self.settings.values().query;
@@ -54,7 +54,7 @@ impl<'s> Connection<'s> {
         analyzes: bool,
     ) -> Result<Explanation> {
         if analyzes {
-            self.admit_query(plan)?;
+            self.admit_query(plan).await?;
         }
         let cancel = CancellationToken::new();
         let warnings = Mutex::new(Vec::new());
@@ -90,18 +90,20 @@ impl<'s> Connection<'s> {
         })
     }
 
-    /// Opens the buffer if the commit must validate what a query reads.
-    fn admit_query(&mut self, plan: &Plan) -> Result<()> {
+    /// Opens the buffer if later statements or the commit depend on what a query reads.
+    async fn admit_query(&mut self, plan: &Plan) -> Result<()> {
         let isolation = self.fix_isolation()?;
-        if plan.is_local {
-            return Ok(());
-        }
-        let locking = plan.analyzed.locking();
+        let locking = plan.analyzed.locking().filter(|_| !plan.is_local);
         if let Some(verb) = locking {
             self.check_writable(verb)?;
         }
-        if isolation.guards_reads() || (locking.is_some() && !self.transaction().is_ending()) {
+        if (isolation.has_snapshot() || locking.is_some()) && !self.transaction().is_ending() {
             self.open_buffer(isolation);
+        }
+        if isolation.has_snapshot() {
+            // The snapshot must have all tables that the statement was planned for.
+            self.catalog().await?;
+            self.socket.wait(self.client.database.take_snapshot()).await?;
         }
         Ok(())
     }

@@ -63,6 +63,25 @@ impl Connection<'_> {
         }
     }
 
+    /// Runs `set transaction snapshot`.
+    pub(super) async fn set_snapshot(&mut self, identifier: &str) -> Result<()> {
+        if self.transaction().block == Block::Single {
+            self.warn(&outside_block("SET TRANSACTION"))?;
+        }
+        if self.transaction().isolation.is_some() {
+            let message = "SET TRANSACTION SNAPSHOT must be called before any query or savepoint";
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        let isolation = self.fix_isolation()?;
+        if !isolation.has_snapshot() {
+            return Err(Error::unsupported("importing a snapshot at READ COMMITTED")
+                .with_hint("Run BEGIN ISOLATION LEVEL REPEATABLE READ first."));
+        }
+        self.catalog().await?;
+        self.open_buffer(isolation);
+        self.socket.wait(self.client.database.import_snapshot(identifier)).await
+    }
+
     /// Fails if the transaction has failed, unless `command` ends that state.
     pub(super) fn check_not_failed(&self, command: Option<&Command>) -> Result<()> {
         use TransactionCommand::{End, RollBackTo};
@@ -193,7 +212,7 @@ impl Connection<'_> {
             portal.state = PortalState::Spent;
         }
         // `rollback and chain` must not lower the isolation level.
-        if previous.values().isolation().guards_reads() {
+        if previous.values().isolation().has_snapshot() {
             self.settings.inherit_modes(previous.values())?;
         }
         Ok(())

@@ -175,7 +175,7 @@ impl Connection<'_> {
         let transaction = self.transaction();
         let stands_alone =
             transaction.is_ending() || (options.is_non_atomic && !transaction.is_explicit());
-        if !stands_alone || (reads_other_rows && isolation.guards_reads()) {
+        if !stands_alone || (reads_other_rows && isolation.has_snapshot()) {
             self.open_buffer(isolation);
         }
         Ok(!self.transaction().is_buffered)

@@ -22,7 +22,8 @@ async fn a_buffer_is_opened_only_where_it_is_needed_and_has_the_chosen_level() {
         ),
         ("Q begin; select n from stock for update", Some(ReadCommitted)),
         ("Q begin isolation level repeatable read; WRITE", Some(RepeatableRead)),
-        ("Q set default_transaction_isolation = serializable | Q table three", Some(Serializable)),
+        ("Q set default_transaction_isolation = serializable | Q table three", None),
+        ("Q begin isolation level serializable; select 1", Some(Serializable)),
         (
             "Q begin isolation level serializable; table none | Q abort and chain; WRITE",
             Some(Serializable),
@@ -35,6 +36,33 @@ async fn a_buffer_is_opened_only_where_it_is_needed_and_has_the_chosen_level() {
     let server = Server::new();
     let late = "Q begin; table three; set transaction isolation level serializable";
     assert!(server.connect().await.exchange(late).await.ends_with("E(25001) Z(E)"));
+}
+
+#[tokio::test]
+async fn a_portal_starts_its_query_before_the_client_learns_that_it_is_bound() {
+    for (messages, queries) in [
+        ("Q begin | P - table three | B a - | S", 1),
+        ("Q begin | P - table three | B a - | B b - | E a | S", 2),
+        ("P - table three | B a - | S", 0),
+        ("Q begin | P - select random() from three | B a - | S", 0),
+    ] {
+        let server = Server::new();
+        let mut client = server.connect().await;
+        client.exchange(messages).await;
+        let started = server.node.state().calls.iter().filter(|call| **call == "query").count();
+        assert_eq!(started, queries, "{messages}");
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_is_imported_only_at_the_start_of_a_transaction_that_has_one() {
+    for (start, state) in
+        [("begin", "0A000"), ("begin isolation level serializable; select 1", "25001")]
+    {
+        let messages = format!("Q {start}; set transaction snapshot '1-1-1'");
+        let responses = Server::new().connect().await.exchange(&messages).await;
+        assert!(responses.ends_with(&format!("E({state}) Z(E)")), "{responses}");
+    }
 }
 
 #[tokio::test]

@@ -285,6 +285,24 @@ impl Database for NodeDatabase {
         *self.transaction.lock() = Some(self.statements.begin(isolation, account));
     }
 
+    fn take_snapshot(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let Some(transaction) = self.transaction() else { return Ok(()) };
+            transaction.take_snapshot().await
+        })
+    }
+
+    fn export_snapshot(&self) -> Option<String> {
+        self.transaction()?.export_snapshot()
+    }
+
+    fn import_snapshot<'a>(&'a self, identifier: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let transaction = self.transaction().ok_or_else(|| Error::internal("no buffer"))?;
+            transaction.import_snapshot(identifier).await
+        })
+    }
+
     fn definition_error(&self, cause: Error) -> Error {
         match self.transaction() {
             Some(transaction) => transaction.definition_error(cause),

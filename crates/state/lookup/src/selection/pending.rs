@@ -1,15 +1,10 @@
 //! Decides whether the prepared writes of transactions could change the answers to selections.
 
-use std::sync::Arc;
-
 use breccia_shard::transactions::{LockTable, Part};
-use breccia_store::RowRef;
 use breccia_types::kv::KvWrite;
-use breccia_types::table::RowKind;
 use bytes::Bytes;
 
-use super::{Answer, Search, Selection};
-use crate::Decoder;
+use super::{Answer, Matcher, Search, Selection};
 
 /// The number of locked rows in a shard beyond which their values are not examined.
 const LOCKED_ROWS_MAX: usize = 128;
@@ -27,7 +22,7 @@ impl Pending {
     }
 
     fn add_for(&mut self, locks: &LockTable, selection: &Selection) -> bool {
-        let Selection { id, shape, search, filter, .. } = selection;
+        let Selection { id, shape, search, .. } = selection;
         let table = shape.table.id;
         let is_in_range = match search {
             Search::Keys(keys) => {
@@ -38,19 +33,18 @@ impl Pending {
             }
             Search::Index { keys, .. } => locks.has_pending_writes(table, keys),
         };
-        let is_plain = shape.table.kind == RowKind::Plain && !shape.is_rewritten;
-        if !is_in_range || !is_plain || locks.locked_rows() > LOCKED_ROWS_MAX {
-            return is_in_range;
+        if !is_in_range {
+            return false;
         }
-        let mut decoder = Decoder::new(table, Arc::clone(&shape.fields), None);
+        let mut matcher = Matcher::new(selection);
+        if !matcher.can_test() || locks.locked_rows() > LOCKED_ROWS_MAX {
+            return true;
+        }
         let mut writes = locks.parts().flat_map(Part::writes).filter(|(of, ..)| *of == table);
         writes.any(|(_, key, write)| {
             self.0.push((*id, key.clone()));
             match write {
-                KvWrite::Put { value, .. } => {
-                    let values = decoder.decode(RowRef { key, value, version: None }).ok();
-                    values.and_then(|it| filter.holds(&shape.fields, &it).ok()).unwrap_or(true)
-                }
+                KvWrite::Put { value, .. } => matcher.may_pass(key, value),
                 write => !matches!(write, KvWrite::Delete { .. }),
             }
         })

@@ -100,7 +100,7 @@ impl Request {
                 to.put_u8(1);
                 put_each(to, ranges.iter().filter(|it| self.has(it.0)), |to, (shard, range)| {
                     put_shard(to, *shard);
-                    put_range(to, range);
+                    range.put(to);
                 });
                 to.put_option(direction.map(|it| it == Direction::Reverse), Writer::put_bool);
                 to.put_bool(*expects_small);
@@ -108,7 +108,7 @@ impl Request {
             Search::Index { choice, keys, shards } => {
                 to.put_u8(2);
                 choice.put(to);
-                put_range(to, keys);
+                keys.put(to);
                 put_each(to, shards.iter().copied().filter(|shard| self.has(*shard)), put_shard);
             }
         }
@@ -237,30 +237,16 @@ fn take_search(from: &mut Reader) -> Result<Search, DecodeError> {
             Search::Keys(from.take_many(1, |from| Ok((ShardId::take(from)?, from.take_bytes()?)))?)
         }
         1 => Search::Ranges {
-            ranges: from.take_many(1, |from| Ok((ShardId::take(from)?, take_range(from)?)))?,
+            ranges: from.take_many(1, |from| Ok((ShardId::take(from)?, KeyRange::take(from)?)))?,
             direction: from.take_option(Reader::take_bool)?.map(direction),
             expects_small: from.take_bool()?,
         },
         2 => Search::Index {
             choice: Choice::take(from)?,
-            keys: take_range(from)?,
+            keys: KeyRange::take(from)?,
             shards: from.take_many(1, ShardId::take)?,
         },
         tag => return Err(from.unknown("kind of search", tag)),
-    })
-}
-
-fn put_range(to: &mut Writer<'_>, range: &KeyRange) {
-    to.put_bytes(&range.prefix);
-    to.put_option(range.from.as_deref(), Writer::put_bytes);
-    to.put_option(range.to.as_deref(), Writer::put_bytes);
-}
-
-fn take_range(from: &mut Reader) -> Result<KeyRange, DecodeError> {
-    Ok(KeyRange {
-        prefix: from.take_bytes()?,
-        from: from.take_option(Reader::take_bytes)?,
-        to: from.take_option(Reader::take_bytes)?,
     })
 }
 

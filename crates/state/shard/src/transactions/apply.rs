@@ -229,6 +229,12 @@ impl Applier<'_, '_> {
             Intent::CommitEdits { participants, changed } => {
                 self.commit(decide.attempt, Vec::new(), participants, Some(changed))
             }
+            Intent::CommitValidated { participants, at } => {
+                let decision = Decision { attempt: decide.attempt, at, participants };
+                records::put_outcome(self.transaction, &decision.attempt, Some(&decision));
+                self.locks.add_decision(decision.clone());
+                Ok(Reply::Committed(decision))
+            }
             Intent::GuardFailed { table, .. } | Intent::Violated { table, .. }
                 if self.dropped.contains(table) =>
             {

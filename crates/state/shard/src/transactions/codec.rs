@@ -44,6 +44,7 @@ const ABORT: u8 = 2;
 const FAIL: u8 = 3;
 const COMMIT_EDITS: u8 = 4;
 const VIOLATION: u8 = 5;
+const COMMIT_VALIDATED: u8 = 6;
 
 /// A hash of a whole transaction, which detects a request id that is reused by mistake.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -270,6 +271,11 @@ fn put_intent(to: &mut Writer<'_>, intent: &Intent) {
             to.put_varint(table.get().into());
             violation.put(to);
         }
+        Intent::CommitValidated { participants, at } => {
+            to.put_u8(COMMIT_VALIDATED);
+            to.put_many(participants, put_participant);
+            put_time(to, *at);
+        }
     }
 }
 
@@ -292,6 +298,10 @@ fn take_intent(from: &mut Reader) -> Result<Intent, DecodeError> {
             index: from.take_number()?,
             table: TableId::new(from.take_number()?),
             violation: Box::new(Violation::take(from)?),
+        }),
+        COMMIT_VALIDATED => Ok(Intent::CommitValidated {
+            participants: from.take_many(1, take_participant)?,
+            at: take_time(from)?,
         }),
         tag => Err(from.unknown("intent", tag)),
     }

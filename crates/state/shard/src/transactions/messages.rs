@@ -136,6 +136,14 @@ pub enum Intent {
         /// The violation.
         violation: Box<Violation>,
     },
+    /// Commits prepared edits at the timestamp for which their reads were validated. The decision
+    /// also lists the home's part, so that a snapshot finds every part in a finish.
+    CommitValidated {
+        /// The shards that have prepared, including the home.
+        participants: Vec<Participant>,
+        /// The timestamp of the commit, which follows those of all prepares.
+        at: Timestamp,
+    },
 }
 
 /// A shard that has prepared a part.
@@ -308,7 +316,9 @@ impl Request {
         match self {
             Self::Decide(Decide {
                 intent:
-                    Intent::Commit { participants, .. } | Intent::CommitEdits { participants, .. },
+                    Intent::Commit { participants, .. }
+                    | Intent::CommitEdits { participants, .. }
+                    | Intent::CommitValidated { participants, .. },
                 ..
             }) => participants,
             _ => &[],
@@ -319,7 +329,10 @@ impl Request {
     pub(super) fn is_typed(&self) -> bool {
         match self {
             Self::Decide(Decide {
-                intent: Intent::CommitEdits { .. } | Intent::Violated { .. },
+                intent:
+                    Intent::CommitEdits { .. }
+                    | Intent::Violated { .. }
+                    | Intent::CommitValidated { .. },
                 ..
             }) => true,
             _ => self.steps().iter().any(PlacedStep::is_edit),

@@ -37,6 +37,8 @@ pub(crate) struct Violation {
 /// A transaction or a plain write. With a request id, it can have several calls.
 pub(crate) struct Order {
     pub(crate) operations: Vec<Operation>,
+    /// The checks that are validated for the timestamp of the commit, instead of being locked.
+    pub(crate) reads: Vec<Operation>,
     pub(crate) has_id: bool,
     /// The guards that did not hold at some instant during a call.
     false_guards: BTreeSet<usize>,
@@ -77,7 +79,12 @@ impl Judge {
     }
 
     pub(crate) fn new_order(&mut self, operations: Vec<Operation>, has_id: bool) -> usize {
-        self.orders.push(Order { operations, has_id, false_guards: BTreeSet::new() });
+        self.orders.push(Order {
+            operations,
+            reads: Vec::new(),
+            has_id,
+            false_guards: BTreeSet::new(),
+        });
         self.orders.len() - 1
     }
 
@@ -162,6 +169,32 @@ impl Judge {
         }
     }
 
+    /// Checks that each validated read has the result of the commits before its own.
+    pub(crate) fn check_reads(&mut self) {
+        let is_wrong = |commit: &&Commit| {
+            let mut values = Values::new();
+            for earlier in self.commits.iter().filter(|it| it.at < commit.at) {
+                execute(&mut values, &self.orders[earlier.order].operations);
+            }
+            !execute(&mut values, &self.orders[commit.order].reads)
+        };
+        if let Some(order) = self.commits.iter().find(is_wrong).map(|commit| commit.order) {
+            self.fail(Property::Serializability, format!("order {order} has an outdated read"));
+        }
+    }
+
+    /// Whether one of the commits after the first `known` has written a row, and counts.
+    pub(crate) fn is_overwritten(
+        &self,
+        row: Row,
+        known: usize,
+        counts: impl Fn(usize) -> bool,
+    ) -> bool {
+        let writes = |it: &Operation| it.row == row && !matches!(it.action, Action::Check(_));
+        let mut orders = self.commits[known..].iter().map(|commit| commit.order);
+        orders.any(|order| self.orders[order].operations.iter().any(writes) && counts(order))
+    }
+
     /// Checks that a snapshot has exactly those of the first `known` commits that precede `until`,
     /// and that these include the `acknowledged` one.
     pub(crate) fn check_snapshot(
@@ -181,6 +214,11 @@ impl Judge {
     /// The timestamp of the latest commit that a client knows of.
     pub(crate) fn acknowledged(&self) -> Option<Timestamp> {
         self.calls.iter().filter_map(|call| Some(call.report.as_ref()?.as_ref().ok()?.at)).max()
+    }
+
+    /// The latest timestamp of any commit.
+    pub(crate) fn latest(&self) -> Timestamp {
+        self.commits.iter().map(|commit| commit.at).max().unwrap_or(Timestamp::MIN)
     }
 
     fn commit_of(&self, order: usize) -> Option<&Commit> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use breccia_shard::transactions::{Claim, Reply, Request, Verdict};
+use breccia_shard::transactions::{Claim, Decide, Intent, Reply, Request, Verdict};
 use breccia_types::{Outcome, Rejected, RequestError, ShardId, Timestamp};
 
 use crate::judge::Property;
@@ -152,6 +152,14 @@ impl World {
             {
                 self.decisions.insert(order, decision);
                 return self.judge.on_commit(call, now);
+            }
+            (
+                Some(Request::Decide(Decide { intent: Intent::CommitValidated { .. }, .. })),
+                Reply::Committed(decision),
+            ) if committed != Some(decision.attempt) => {
+                self.judge.on_commit(call, decision.at);
+                self.decisions.insert(order, decision);
+                Situation::CommittedAtValidation
             }
             (_, Reply::GuardFailed { index } | Reply::Violated { index, .. }) => {
                 return self.judge.on_failed_guard(call, index as usize);

@@ -25,6 +25,7 @@ mod safety;
 mod scenarios;
 mod snapshots;
 mod statements;
+mod validation;
 mod workload;
 
 use std::collections::BTreeMap;

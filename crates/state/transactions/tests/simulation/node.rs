@@ -12,8 +12,8 @@ use futures::channel::oneshot;
 use rand::RngExt;
 
 use crate::judge::{Property, Report};
-use crate::statements;
 use crate::world::{Response, World};
+use crate::{statements, validation};
 
 #[derive(Clone)]
 pub(crate) struct Node {
@@ -58,9 +58,11 @@ impl Node {
                 former_homes: Vec::new(),
                 timeout,
                 lock_timeout: None,
+                validator: None,
             }
         });
         statements::plan(&self.world(), call, &mut transaction);
+        validation::plan(&self, number, &mut transaction);
         let result = commit(&self, transaction).await;
         let world = &mut *self.world();
         let report = result.map(|edited| {

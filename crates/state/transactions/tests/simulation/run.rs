@@ -111,6 +111,7 @@ impl Run {
             world.judge.fail(Property::NothingRemains, format!("parts: {:?}", parts(world)));
         }
         world.check_rows();
+        world.judge.check_reads();
         for call in 0..world.judge.calls.len() {
             world.judge.check_report(call);
         }

@@ -27,6 +27,9 @@ pub(crate) enum Rule {
     AdvanceMovesClock,
     AdvanceWaitsForParts,
     LeasesBoundRounds,
+    CommitsKeepValidatedTime,
+    ValidationAdvancesLog,
+    PreparedWritesConflict,
 }
 
 impl World {
@@ -48,6 +51,12 @@ impl World {
             )) => return Ok(Reply::GuardFailed { index }.encode()),
             Some((Rule::DecisionsAreBoundToShards, Request::Decide(decide))) => {
                 Request::Decide(Decide { shard: message.shard, ..decide })
+            }
+            Some((Rule::CommitsKeepValidatedTime, Request::Decide(mut decide))) => {
+                if let Intent::CommitValidated { at: validated_at, .. } = &mut decide.intent {
+                    *validated_at = at.max(*validated_at);
+                }
+                Request::Decide(decide)
             }
             Some((Rule::RecreatedPartsAreDiscarded, Request::Finish(mut finishes))) => {
                 if let Some(part) = replica.locks().read().part(&finishes[0].attempt)

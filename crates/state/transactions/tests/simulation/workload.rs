@@ -75,7 +75,10 @@ impl Client {
         }
         let mut operations = Vec::new();
         for _ in 0..self.random.random_range(1..=2) {
-            let table = Table::UNTYPED[self.random.random_range(0..Table::UNTYPED.len())];
+            let mut table = Table::UNTYPED[self.random.random_range(0..Table::UNTYPED.len())];
+            if self.node.world().has_validation && self.random.random_bool(0.7) {
+                table = Table::Flags;
+            }
             let keys =
                 if matches!(table, Table::Totals | Table::Counts) { UNBALANCED } else { KEYS };
             let from = table.row(self.random.random_range(0..keys));

@@ -57,6 +57,7 @@ pub(crate) enum Situation {
     PinsAdvanced,
     LaterFinishReplayed,
     PinLost,
+    CommittedAtValidation,
 }
 
 pub(crate) struct NodeState {
@@ -79,6 +80,8 @@ pub(crate) struct World {
     pub(crate) removed: Option<Rule>,
     /// Whether random clients also send edits.
     pub(crate) has_statements: bool,
+    /// Whether orders without a request id validate their reads instead of locking them.
+    pub(crate) has_validation: bool,
     /// The probability of each kind of fault for each message.
     pub(crate) fault_rate: f64,
     /// Selects the messages that stay in `held` until a test releases them.
@@ -140,6 +143,7 @@ impl World {
             reached: BTreeSet::new(),
             removed: None,
             has_statements: false,
+            has_validation: false,
             fault_rate: 0.0,
             holds: |_| false,
             held: Vec::new(),

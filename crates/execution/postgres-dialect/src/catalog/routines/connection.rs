@@ -37,6 +37,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("set_config", &[&[P::TEXT, P::TEXT, P::BOOL]], P::TEXT, set_config)
         .accepting_nulls()
         .volatile(),
+    function("pg_export_snapshot", NO_ARGUMENTS, P::TEXT, export_snapshot).volatile(),
     function("pg_sleep", &[&[P::FLOAT8]], P::VOID, sleep).volatile(),
 ];
 
@@ -70,6 +71,14 @@ fn set_config(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
     };
     scope.session.set_setting(name, call.text(1).ok(), flag(call, 2))?;
     Ok(scope.session.setting(name).into())
+}
+
+fn export_snapshot(scope: &Scope<'_>, _: &Call<'_>) -> Result<Value> {
+    let identifier = scope.session.export_snapshot().ok_or_else(|| {
+        Error::unsupported("exporting the snapshot of a single statement")
+            .with_hint("Run BEGIN ISOLATION LEVEL REPEATABLE READ first.")
+    })?;
+    Ok(identifier.into())
 }
 
 fn sleep(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {

@@ -264,6 +264,10 @@ fn edits_and_their_replies_have_a_stable_format_and_need_their_feature_level() {
             decide(1, Intent::Violated { index: 4, table: PLAIN.id, violation: violation() }),
             "010602 A 01 0000000000000007 05 04 10 0132 000000000000",
         ),
+        (
+            decide(1, Intent::CommitValidated { participants: Vec::new(), at: at(1) }),
+            "010602 A 01 0000000000000007 06 00 T",
+        ),
     ] {
         let timeout = Some(std::time::Duration::from_millis(258));
         let limited = crate::transactions::with_lock_timeout(request.command(None), timeout);

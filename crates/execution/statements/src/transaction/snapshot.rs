@@ -1,0 +1,101 @@
+//! Takes, exports and imports the snapshot of a transaction above `read committed`.
+
+use std::sync::Arc;
+
+use breccia_node::{Node, TransactionSnapshot};
+use breccia_postgres_dialect::write::Isolation;
+use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_schema::violation;
+use breccia_types::kv::Row;
+use breccia_types::limits::TRANSACTION_BYTES_MAX;
+use breccia_types::{RequestError, Table};
+use bytes::Bytes;
+
+use super::Transaction;
+use crate::errors::definite;
+
+impl Transaction {
+    /// Takes the snapshot, unless the transaction has it or needs none. A query needs this first.
+    ///
+    /// # Errors
+    /// 40001 if a shard is unavailable.
+    pub async fn take_snapshot(&self) -> Result<()> {
+        if self.isolation.has_snapshot() && self.snapshot().is_none() {
+            let taking = TransactionSnapshot::take(&self.node, self.is_serializable());
+            self.set_snapshot(Box::pin(taking).await.map_err(definite)?);
+        }
+        Ok(())
+    }
+
+    /// Returns the identifier of the snapshot for other transactions, if there is one.
+    #[must_use]
+    pub fn export_snapshot(&self) -> Option<String> {
+        self.snapshot().map(|snapshot| snapshot.export())
+    }
+
+    /// Makes the transaction read an exported snapshot. It must not have run a statement yet.
+    ///
+    /// # Errors
+    /// 42704 unless an open transaction has exported the identifier.
+    pub async fn import_snapshot(&self, identifier: &str) -> Result<()> {
+        let importing = TransactionSnapshot::import(&self.node, identifier, self.is_serializable());
+        let Some(snapshot) = importing.await.map_err(definite)? else {
+            let message = format!("snapshot \"{identifier:.100}\" does not exist");
+            return Err(Error::new(SqlState::UNDEFINED_OBJECT, message)
+                .with_hint("The transaction that has exported it must still be open."));
+        };
+        self.set_snapshot(snapshot);
+        Ok(())
+    }
+
+    /// Whether the transaction reads one snapshot, once it has taken it.
+    pub(crate) fn has_snapshot(&self) -> bool {
+        self.isolation.has_snapshot()
+    }
+
+    pub(super) fn snapshot(&self) -> Option<Arc<TransactionSnapshot>> {
+        self.buffer.lock().overlay.snapshot().cloned()
+    }
+
+    /// Lets the next statement take a snapshot that has the transaction's own change to a table.
+    /// Returns `false` if the transaction already depends on the present one.
+    pub(crate) fn release_snapshot(&self) -> bool {
+        let Some(snapshot) = self.snapshot() else { return true };
+        let written = Vec::from_iter(self.buffer.lock().logs.keys().copied());
+        if snapshot.is_used() || !written.into_iter().all(|table| self.is_private(table)) {
+            return false;
+        }
+        self.buffer.lock().overlay.set_snapshot(None);
+        true
+    }
+
+    /// Reads committed rows with the permissions of a node handle, from the snapshot if there is one.
+    pub(crate) async fn committed(
+        &self,
+        node: &Node,
+        table: &Table,
+        keys: &[Bytes],
+    ) -> std::result::Result<Vec<Option<Row>>, RequestError> {
+        let revision = || self.node.catalog().schema_of(table.id).map(|schema| schema.revision);
+        let mut snapshot = None;
+        if self.has_snapshot() {
+            let overlay = self.overlay();
+            let checked = overlay.checked_snapshot_of(table, revision());
+            snapshot = checked.map_err(|error| violation(&error, &[]))?.cloned();
+        }
+        match (snapshot, keys) {
+            (_, []) => Ok(Vec::new()),
+            (Some(it), keys) => Box::pin(it.get(node, table, keys, TRANSACTION_BYTES_MAX)).await,
+            (None, [key]) => node.get(table, key).await.map(|row| vec![row]),
+            (None, keys) => node.scans().get_latest(table, keys, TRANSACTION_BYTES_MAX).await,
+        }
+    }
+
+    fn set_snapshot(&self, snapshot: TransactionSnapshot) {
+        self.buffer.lock().overlay.set_snapshot(Some(Arc::new(snapshot)));
+    }
+
+    fn is_serializable(&self) -> bool {
+        self.isolation == Isolation::Serializable
+    }
+}
