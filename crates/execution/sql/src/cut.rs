@@ -64,6 +64,12 @@ pub(crate) enum Kind {
 }
 
 impl StagePlan {
+    /// Whether the shards read only listed keys. In a service's table, they can get only one.
+    pub(crate) fn gets_keys(&self) -> bool {
+        self.keys.are_single_keys()
+            && (self.scan.has_plain_keys() || self.scan.keys.only_key().is_some())
+    }
+
     /// Returns the stage whose topmost operator is `plan`, if there is one. It reads all keys.
     pub(crate) fn of(plan: &Arc<dyn ExecutionPlan>) -> Option<Self> {
         let (kind, rows) = if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {

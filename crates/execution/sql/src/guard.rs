@@ -216,6 +216,7 @@ impl Guard {
         let mut charge = account.empty();
         let batches = stream::poll_fn(move |context| {
             charge.shrink_to(0);
+            charge.check_cancelled()?;
             let next = ready!(scratch::within(&account, || rows.poll_next_unpin(context)));
             Poll::Ready(next.map(|batch| {
                 let batch = if overallocates { shrunk(batch?)? } else { batch? };

@@ -213,6 +213,15 @@ impl Charge {
         self.account.is_cancelled()
     }
 
+    /// Fails once the query is canceled. Operators call this between batches, because a task that
+    /// is fed from memory never yields, and so cannot be aborted.
+    pub(crate) fn check_cancelled(&self) -> Result<()> {
+        if self.is_cancelled() {
+            return datafusion::common::exec_err!("the query was canceled");
+        }
+        Ok(())
+    }
+
     /// Changes the size. Blocks the thread while it waits for more memory.
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<()> {
         if bytes > self.bytes {

@@ -181,7 +181,7 @@ impl Stage {
     /// Whether it returns rows, and no limit, list of keys or narrow lookup bounds their number.
     pub(crate) fn may_return_table(&self) -> bool {
         self.is_paged()
-            && !self.plan().is_ok_and(|stage| stage.keys.are_single_keys())
+            && !self.plan().is_ok_and(StagePlan::gets_keys)
             && !self.request.lookup.as_deref().is_some_and(Choice::is_narrow)
     }
 

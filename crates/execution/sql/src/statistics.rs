@@ -137,7 +137,7 @@ impl Sampler {
 
     async fn statistics(&self, stage: &Stage, key: Key, cache: &Cache) -> Option<Statistics> {
         let plan = stage.plan().ok()?;
-        if plan.keys.are_single_keys() {
+        if plan.gets_keys() {
             return Some(Statistics::of_rows(plan.keys.ranges().len() as f64));
         }
         // This checks the permissions.

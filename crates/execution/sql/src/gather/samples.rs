@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use breccia_types::Partition;
 use breccia_types::reduce::{Gaps, Misfits, Scope};
 use datafusion::execution::TaskContext;
 use futures::future::join_all;
@@ -38,10 +39,16 @@ impl Gatherer {
         };
         let (first, others) = targets.split_first()?;
         let mut samples = vec![of_target(first.clone()).await?];
-        if samples.iter().all(|sample| sample.counted < SAMPLED_ROWS_MIN) {
-            let others = others.iter().take(SAMPLED_SHARDS_MAX - 1).cloned();
-            let others: Vec<_> = others.map(of_target).collect();
-            samples.extend(join_all(others).await.into_iter().flatten());
+        // The rows of a table with a shard key can all be in one shard.
+        let is_even = stage.plan().ok()?.scan.table.options.partition == Partition::WholeKey;
+        let mut wanted = SAMPLED_ROWS_MIN;
+        for group in others.chunks(SAMPLED_SHARDS_MAX - 1) {
+            if samples.iter().any(|sample| sample.counted >= wanted) {
+                break;
+            }
+            let group: Vec<_> = group.iter().cloned().map(of_target).collect();
+            samples.extend(join_all(group).await.into_iter().flatten());
+            wanted = u64::from(!is_even);
         }
         Some((samples, targets.len()))
     }
@@ -51,9 +58,9 @@ impl Gather {
     /// Estimates how many rows pass the filters of the stage, including those that joins have added
     /// to the context.
     pub(crate) async fn size(&self, context: &TaskContext) -> Option<Size> {
-        let keys = &self.stage.plan().ok()?.keys;
-        if keys.are_single_keys() {
-            return Some(Size::of_keys(keys.ranges().len()));
+        let plan = self.stage.plan().ok()?;
+        if plan.gets_keys() {
+            return Some(Size::of_keys(plan.keys.ranges().len()));
         }
         let sieves = sieves_of(context, self.stage.number());
         let key = (self.stage.number(), sieves.len());

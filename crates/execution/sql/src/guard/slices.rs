@@ -73,6 +73,7 @@ impl Cost {
             .map_ok(move |batch| stream::iter(self.slices(&batch)).map(Ok::<_, DataFusionError>));
         let charged = slices.try_flatten().map(move |slice: Result<_>| {
             let (slice, bytes) = slice?;
+            charge.check_cancelled()?;
             charge.resize(bytes)?;
             Ok(slice)
         });

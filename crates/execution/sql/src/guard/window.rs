@@ -27,6 +27,10 @@ use crate::widths;
 
 /// Bytes of a numeric result.
 const NUMBER_BYTES: usize = 8;
+/// The rows in all frames of a slice. A function may visit each of them before it can be canceled.
+const SLICE_VALUES_MAX: usize = 1 << 24;
+/// The rows of a slice that is shortened because its frames are long.
+const SLICE_ROWS_MIN: usize = 256;
 
 /// One running partition of a window operator.
 pub(super) struct Window {
@@ -107,7 +111,9 @@ impl Window {
         let slices = rows.map(move |batch| {
             let batch = batch?;
             let (rows, widest) = (batch.num_rows(), this.measure(&batch)?);
-            let step = if this.is_blocking { rows } else { SLICE_BYTES / widest.max(1) }.max(1);
+            let short = (SLICE_VALUES_MAX / this.retained_rows.max(1)).max(SLICE_ROWS_MIN);
+            let fitting = short.min(SLICE_BYTES / widest.max(1));
+            let step = if this.is_blocking { rows } else { fitting }.max(1);
             let slice = move |at| Ok::<_, DataFusionError>(batch.slice(at, step.min(rows - at)));
             Ok::<_, DataFusionError>(stream::iter((0..rows).step_by(step).map(slice)))
         });
@@ -165,6 +171,7 @@ impl Window {
     /// Reserves memory for more rows and their results. Both are copied once on their way out.
     fn admit(&self, rows: usize) -> Result<()> {
         let mut state = self.state.lock();
+        state.charge.check_cancelled()?;
         state.rows_pending += rows;
         let kept = state.rows_pending.saturating_add(self.retained_rows).min(state.rows_read);
         let input = kept * state.bytes_read.div_ceil(state.rows_read.max(1));

@@ -1,6 +1,10 @@
 //! Short queries that expand, and long statements, cost no more than their size.
 
+use std::time::Duration;
+
 use breccia_postgres_values::Value;
+use breccia_testkit::waiting::wait_until;
+use tokio::time::timeout;
 
 use crate::cluster::{Client, node};
 
@@ -173,4 +177,20 @@ async fn an_insert_may_have_many_rows_or_a_long_literal() {
         (format!("select id from t where s = '{long}'"), "-1"),
     ];
     expect(&client, cases).await;
+}
+
+/// Without the cancellation, the window would keep a thread busy for many minutes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_window_over_sorted_rows_stops_when_its_query_is_dropped() {
+    let client = analytical(&[
+        "create table t (id int primary key)",
+        "insert into t select g from generate_series(1, 40000) g",
+    ])
+    .await;
+    let frame = "over (order by id % 97, id rows between 20000 preceding and 20000 following)";
+    let medians = list(8, " + ", |at| format!("median(id + {at}) {frame}"));
+    let sql = format!("select sum(m) from (select {medians} m from t) s");
+    assert!(timeout(Duration::from_secs(3), client.run(&sql)).await.is_err());
+    let is_freed = async || client.node.reductions().held_snapshots() == 0;
+    wait_until("the query has released its snapshots", is_freed).await;
 }

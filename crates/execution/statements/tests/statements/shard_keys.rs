@@ -186,3 +186,18 @@ async fn doctor_names_a_shard_key_with_few_values_once_its_table_is_large() {
     assert!(findings().await.is_empty());
     shut_down([&node]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_estimate_of_a_table_finds_its_rows_in_any_one_of_many_shards() {
+    let config = NodeConfig { shards: Some(48), ..NodeConfig::in_memory() };
+    let client = Client::new(&crate::cluster::open(config).await);
+    for tenant in 0..6 {
+        let lines = format!(
+            "create table t{tenant} (t text, id int, primary key (t, id)) with (shard_key = (t))
+            insert into t{tenant} select 'tenant {tenant}', g from generate_series(1, 100) g"
+        );
+        script(&client, &lines).await;
+        let plan = client.explain(&format!("select median(id) from t{tenant}")).await;
+        assert!(plan.contains("rows=") && !plan.contains("rows=0"), "{plan}");
+    }
+}

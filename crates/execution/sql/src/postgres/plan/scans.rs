@@ -80,7 +80,8 @@ impl Describer<'_> {
     /// Creates a scan that shows how the shards find their rows.
     fn access(&self, stage: &Stage, StagePlan { scan, keys, key_limit, .. }: &StagePlan) -> Node {
         let mut node = Node::new("Seq Scan", Vec::new());
-        let has_keys = **keys != KeySet::of(&KeyRange::default());
+        let has_keys = **keys != KeySet::of(&KeyRange::default())
+            && (scan.has_plain_keys() || scan.keys.only_key().is_some());
         if has_keys || key_limit.is_some() {
             let table = self.tables.iter().find(|table| table.id == scan.table.id.get());
             node.index = table.map(|table| table.primary_key_name());
