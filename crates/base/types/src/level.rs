@@ -92,13 +92,16 @@ impl Level {
     /// Level 29: small statements read rows directly, the catalog is leased, and typed tables have
     /// shard keys.
     pub const SMALL_STATEMENTS: Self = Self(29);
+    /// Level 30: transactions validate their commits against a snapshot, and backups record the
+    /// finishes that they lack.
+    pub const SNAPSHOTS: Self = Self(30);
 
     /// The level of the previous release, beside which this build can run. Lower levels occur only
     /// in stored data: their logs are replayed, but nothing is added to them before they are
     /// raised.
     pub const PREVIOUS_RELEASE: Self = Self::SQL_TRANSACTIONS;
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::SMALL_STATEMENTS;
+    pub const KNOWN: Self = Self::SNAPSHOTS;
 
     /// Creates a level from its number.
     #[must_use]

@@ -116,7 +116,6 @@ impl Wiring {
 
     pub(crate) fn cut_coordinator(&self) -> CutCoordinator {
         CutCoordinator {
-            gate: self.node.inner.requests.gate.clone(),
             view: Arc::clone(&self.node.inner.shared.view),
             clock: Arc::clone(&self.node.inner.shared.clock),
             rpc: self.rpc(

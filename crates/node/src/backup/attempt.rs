@@ -10,6 +10,7 @@ use std::time::Duration;
 use breccia_backup::{Attempt, Completion, Receipt, Summary};
 use breccia_meta::ClusterState;
 use breccia_meta::backups::{AttemptRecord, BackupChange, CompleteRecord, DamageRecord};
+use breccia_shard::transactions::Request;
 use breccia_types::{Level, NodeId, ShardId};
 use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;
@@ -17,10 +18,10 @@ use tokio::time::{Instant, sleep};
 
 use super::config::Store;
 use super::decision::{preferred_senders, sender_wait};
-use super::protocol::{Job, JobOutput, ShardToUpload};
+use super::protocol::{Job, JobOutput, NEEDS_UPGRADE, ShardToUpload};
 use super::scheduler::{CANCELED, Coordinator, INTERRUPTED, WorkError};
 use super::{BackupError, BackupProgress};
-use crate::cut::{Cut, CutGuard, CutId};
+use crate::cut::{Cut, CutGuard, CutId, Unfinished, missing_finishes};
 
 /// How long a backup waits for every shard to have a leader. An election takes less time.
 const LEADERS_WITHIN: Duration = Duration::from_secs(10);
@@ -166,11 +167,23 @@ impl BackupAttempt<'_> {
         let (cut, guard) = self.cut(senders).await.map_err(WorkError::Failed)?;
         // Levels only rise, so no shard in the cut has a higher one than the cluster has now.
         let after = self.coordinator.current_state().await.map_err(WorkError::Interrupted)?;
-        let receipts = self.upload(self.jobs(&attempt, cut.id, senders), senders.len()).await?;
+        let (receipts, unfinished) =
+            self.upload(self.jobs(&attempt, cut.id, senders), senders.len()).await?;
         // An earlier return drops the guard too, which removes the exports that no job has taken.
         drop(guard);
 
-        let mut completion = Completion::new(attempt, cut.timestamp, after.level, cut.held);
+        if unfinished.len() < receipts.len() && unfinished.iter().any(Unfinished::has_decisions) {
+            return Err(WorkError::Failed(NEEDS_UPGRADE.to_owned()));
+        }
+        let finishes =
+            missing_finishes(&unfinished).map_err(|it| WorkError::Failed(it.to_string()))?;
+        // An earlier version would ignore the finishes.
+        let least = if finishes.is_empty() { Level::INITIAL } else { Level::SNAPSHOTS };
+        let mut completion =
+            Completion::new(attempt, cut.timestamp, after.level.max(least), cut.held);
+        for (shard, finishes) in finishes {
+            completion.add_finishes(shard, Request::Finish(finishes).encode().into());
+        }
         for receipt in receipts {
             *damaged_shards += u64::from(receipt.found_damage);
             let is_meta = receipt.shard == ShardId::META;
@@ -203,7 +216,13 @@ impl BackupAttempt<'_> {
             by_node.entry(node).or_default().push(ShardToUpload { shard, reuses });
         }
         let ordinal = self.ordinal;
-        let job = |shards| Job::Upload { attempt: attempt.clone(), cut, shards, ordinal };
+        let job = |shards| Job::Upload {
+            attempt: attempt.clone(),
+            cut,
+            shards,
+            ordinal,
+            records_finishes: true,
+        };
         by_node.into_iter().map(|(node, shards)| (node, job(shards))).collect()
     }
 
@@ -212,7 +231,7 @@ impl BackupAttempt<'_> {
         &self,
         jobs: BTreeMap<NodeId, Job>,
         shards: usize,
-    ) -> Result<Vec<Receipt>, WorkError> {
+    ) -> Result<(Vec<Receipt>, Vec<Unfinished>), WorkError> {
         let reports = Mutex::new(BTreeMap::new());
         let on_progress = |node: NodeId, progress: BackupProgress| {
             let mut reports = reports.lock();
@@ -227,10 +246,11 @@ impl BackupAttempt<'_> {
             }
             *self.coordinator.backups.coordinated.lock() = (self.number, sum);
         };
-        let mut all = Vec::new();
+        let mut all = (Vec::new(), Vec::new());
         for output in self.coordinator.run_jobs(jobs, &on_progress).await? {
-            if let JobOutput::Uploaded { receipts } = output {
-                all.extend(receipts);
+            if let JobOutput::Uploaded { receipts, unfinished } = output {
+                all.0.extend(receipts);
+                all.1.extend(unfinished);
             }
         }
         Ok(all)

@@ -16,8 +16,10 @@ use tokio_util::sync::CancellationToken;
 use super::BackupProgress;
 use super::config::Store;
 use super::drill::drill_here;
-use super::protocol::{BackupResponse, Job, JobId, JobOutput, ShardToUpload, Worker};
-use crate::cut::{CutId, CutParticipant, ExportGuard};
+use super::protocol::{
+    BackupResponse, Job, JobId, JobOutput, NEEDS_UPGRADE, ShardToUpload, Worker,
+};
+use crate::cut::{CutId, CutParticipant, ExportGuard, Unfinished};
 use crate::storage::space::Usage;
 
 /// How long a job lasts without being polled.
@@ -57,7 +59,7 @@ impl Jobs {
         };
         let state = Arc::new(JobState::new(uploads, worker.cuts.stop.child_token()));
         let work = match job {
-            Job::Upload { attempt, cut, shards, ordinal } => {
+            Job::Upload { attempt, cut, shards, ordinal, records_finishes } => {
                 let (Worker { cuts, disk, view, .. }, state) = (worker.clone(), Arc::clone(&state));
                 async move {
                     let has_ended = |it: &ClusterState| {
@@ -68,18 +70,22 @@ impl Jobs {
                     let paths: Vec<_> =
                         shards.iter().map(|it| cuts.export_path(cut, it.shard)).collect();
                     let uploading = async {
-                        let exports = take_exports(&cuts, cut, shards).await?;
-                        state.upload(&store, &attempt, ordinal > 1, exports).await
+                        let (exports, unfinished): (Vec<_>, Vec<_>) =
+                            take_exports(&cuts, cut, shards).await?.into_iter().unzip();
+                        if !records_finishes && unfinished.iter().any(Unfinished::has_decisions) {
+                            return Err(NEEDS_UPGRADE.to_owned());
+                        }
+                        let receipts = state.upload(&store, &attempt, ordinal > 1, exports).await?;
+                        Ok(JobOutput::Uploaded { receipts, unfinished })
                     };
                     // Dropping `uploading` cancels the exports, and removes their files.
-                    let receipts = tokio::select! {
-                        receipts = uploading => receipts,
+                    tokio::select! {
+                        output = uploading => output,
                         reason = disk.until_exports_endanger_writes(&paths) => Err(reason),
                         _ = view.wait_until(Duration::MAX, has_ended) => {
                             Err("the backup has ended".to_owned())
                         }
-                    };
-                    receipts.map(|receipts| JobOutput::Uploaded { receipts })
+                    }
                 }
                 .boxed()
             }
@@ -162,11 +168,11 @@ async fn take_exports(
     cuts: &CutParticipant,
     cut: CutId,
     shards: Vec<ShardToUpload>,
-) -> Result<Vec<(ShardToUpload, ExportGuard)>, String> {
+) -> Result<Vec<((ShardToUpload, ExportGuard), Unfinished)>, String> {
     let taking = FuturesUnordered::new();
     for shard in shards {
         let export = cuts.take_export(cut, shard.shard);
-        taking.push(async move { export.await.map(|export| (shard, export)) }.boxed());
+        taking.push(async move { export.await.map(|(export, it)| ((shard, export), it)) }.boxed());
     }
     taking.try_collect().await
 }

@@ -10,9 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackupProgress, Backups};
 use crate::base::view::ClusterView;
-use crate::cut::{CutId, CutParticipant};
+use crate::cut::{CutId, CutParticipant, Unfinished};
 use crate::restore::VerifyOptions;
 use crate::storage::space::Disk;
+
+/// The error of a backup in which nodes of 0.4.0 could hide half of a transaction.
+pub(super) const NEEDS_UPGRADE: &str =
+    "transactions across shards are running, and not all nodes are upgraded; upgrade the others";
 
 /// The random id of a job, which the coordinator chooses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -46,6 +50,9 @@ pub(crate) enum Job {
         shards: Vec<ShardToUpload>,
         /// The position among the attempts at the backup, from 1.
         ordinal: u32,
+        /// Whether the coordinator records missing finishes. Otherwise no decision may be open.
+        #[serde(default)]
+        records_finishes: bool,
     },
     /// Restore one shard of a backup, and read it.
     Drill { backup: u64, shard: ShardId },
@@ -93,8 +100,15 @@ pub(crate) struct Probe {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "job", rename_all = "snake_case")]
 pub(crate) enum JobOutput {
-    Uploaded { receipts: Vec<Receipt> },
-    Drilled { result: DrillResult },
+    Uploaded {
+        receipts: Vec<Receipt>,
+        /// A report for each shard, unless the node runs 0.4.0.
+        #[serde(default)]
+        unfinished: Vec<Unfinished>,
+    },
+    Drilled {
+        result: DrillResult,
+    },
 }
 
 impl JobId {

@@ -8,7 +8,6 @@ use breccia_types::{NodeClock, NodeId, ReplicaId, ShardId};
 use futures::future::join_all;
 use tokio::runtime::Handle;
 
-use super::gate::{ClosedGate, Gate};
 use super::hold::hold_limit;
 use super::jobs::{COLLECT_WAIT, SETTLED_WITHIN};
 use super::protocol::{Action, CutRequest, CutResponse, Failure, FailureKind, LogEnd, Prepared};
@@ -23,8 +22,6 @@ const ATTEMPTS_MAX: u32 = 12;
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a node may take to respond to a request that waits for no disk.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(4);
-/// How long a backup tries to close the gate. This leaves time for an attempt with the longest lease.
-const GATE_CLOSED_WITHIN: Duration = Duration::from_secs(8);
 /// How long a node may take to flush its chosen replicas.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(120);
 
@@ -33,7 +30,6 @@ pub(crate) struct CutCoordinator {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) rpc: Rpc<CutRequest, CutResponse>,
-    pub(crate) gate: Gate,
 }
 
 /// A replica that takes part in a cut.
@@ -134,7 +130,6 @@ impl CutCoordinator {
         let cut = CutId(rand::random());
         let nodes: BTreeSet<_> = leaders.iter().chain(&targets).map(|target| target.node).collect();
         let limit = hold_limit(self.round_trip(&nodes).await?, leaders.len(), overruns);
-        let gate = self.close_gate(action).await;
         let guard = CutGuard { rpc: Arc::clone(&self.rpc), cut, nodes };
         let began = Instant::now();
         let timed = |void: Void| Void { is_overrun: began.elapsed() >= limit, ..void };
@@ -147,7 +142,6 @@ impl CutCoordinator {
             _ => None,
         };
         let closed = self.round(&leaders, RESPONSE_WITHIN, close, closed).await;
-        drop(gate);
         let ends = self.all_succeeded(closed).map_err(of_leaders)?;
         let timestamp = ends.iter().map(|end| end.timestamp).fold(self.clock.now(), Ord::max);
         let ends: BTreeMap<ShardId, LogEnd> = ends.into_iter().map(|it| (it.shard, it)).collect();
@@ -171,15 +165,6 @@ impl CutCoordinator {
         let pins_leader = targets.iter().any(|target| leaders.binary_search(target).is_ok());
         let held = if pins_leader { began.elapsed() } else { until_open };
         Ok((Cut { id: cut, timestamp, held }, guard))
-    }
-
-    /// Closes the gate for a backup, if possible. The exports do not rely on it for their validity.
-    async fn close_gate(&self, action: &Action) -> Option<ClosedGate> {
-        if *action != Action::Export {
-            return None;
-        }
-        let closed = self.gate.close(tokio::time::Instant::now() + GATE_CLOSED_WITHIN).await;
-        closed.inspect_err(|error| tracing::info!(%error, "cannot pause transactions")).ok()
     }
 
     /// Measures the round trip to the slowest node. An unreachable leader thus voids the attempt

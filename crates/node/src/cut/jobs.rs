@@ -19,9 +19,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::CutId;
 use super::pace::Pace;
-use super::protocol::{Action, CutParticipant, Failure, FailureKind, LogEnd};
+use super::protocol::{Action, CutParticipant, Failure, LogEnd};
+use super::{CutId, Unfinished};
 use crate::base::digest::{ShardView, TableDigest, TableLayout};
 use crate::storage::replica::ShardData;
 use crate::storage::space::Disk;
@@ -79,7 +79,7 @@ enum Stage {
     Pinned,
     /// The state is captured, and the replica has continued.
     Settled,
-    Exported(ExportGuard),
+    Exported(ExportGuard, Unfinished),
     Digested(Vec<TableDigest>),
     Failed(Failure),
 }
@@ -169,7 +169,7 @@ impl Cuts {
         match &*job.stage.borrow() {
             Stage::Pinned => Err(Failure::unavailable("its disk is too slow")),
             Stage::Failed(failure) => Err(failure.clone()),
-            Stage::Settled | Stage::Exported(_) | Stage::Digested(_) => Ok(()),
+            Stage::Settled | Stage::Exported(..) | Stage::Digested(_) => Ok(()),
         }
     }
 
@@ -186,7 +186,7 @@ impl Cuts {
             Stage::Pinned | Stage::Settled => Ok(None),
             Stage::Digested(digests) => Ok(Some(digests.clone())),
             Stage::Failed(failure) => Err(failure.clone()),
-            Stage::Exported(_) => Err(no_result()),
+            Stage::Exported(..) => Err(no_result()),
         }
     }
 
@@ -195,7 +195,7 @@ impl Cuts {
         &self,
         cut: CutId,
         shard: ShardId,
-    ) -> Result<ExportGuard, Failure> {
+    ) -> Result<(ExportGuard, Unfinished), Failure> {
         let job = self.job(cut, shard)?;
         let _cancel_on_drop = job.cancel.clone().drop_guard();
         loop {
@@ -207,7 +207,7 @@ impl Cuts {
         }
         let stage = job.stage.send_replace(Stage::Failed(no_result()));
         match stage {
-            Stage::Exported(export) => Ok(export),
+            Stage::Exported(export, unfinished) => Ok((export, unfinished)),
             Stage::Failed(failure) => Err(failure),
             Stage::Pinned | Stage::Settled => Err(Failure::unavailable("the export timed out")),
             Stage::Digested(_) => Err(no_result()),
@@ -267,17 +267,14 @@ impl Job {
         data: Arc<ShardData>,
         into: PathBuf,
     ) -> Result<Stage, Failure> {
-        if data.locks().read().open_decisions().len() > 0 {
-            let reason = "a transaction that it has committed is not finished yet".to_owned();
-            return Err(Failure { kind: FailureKind::Conflict, reason });
-        }
+        let unfinished = Unfinished::of(data.id, &data.locks().read());
         let job = Arc::clone(&self);
         let captured = blocking(move || job.capture(pin, data.engine(), ExportGuard(into))).await?;
         self.all_captured.cancelled().await;
         let turns = if captured.export.is_small() { &self.turns.small } else { &self.turns.large };
         let _turn = turns.acquire().await.map_err(Failure::unavailable)?;
         let job = Arc::clone(&self);
-        blocking(move || job.complete(captured)).await
+        Ok(Stage::Exported(blocking(move || job.complete(captured)).await?, unfinished))
     }
 
     fn capture(
@@ -293,7 +290,7 @@ impl Job {
         Ok(Captured { export, engine, directory })
     }
 
-    fn complete(&self, captured: Captured) -> Result<Stage, Failure> {
+    fn complete(&self, captured: Captured) -> Result<ExportGuard, Failure> {
         let Captured { export, engine, directory } = captured;
         let pace = || self.read_rate.into_iter().for_each(|it| self.pace.wait(it, &self.cancel));
         let may_copy = || {
@@ -302,7 +299,7 @@ impl Job {
         };
         let completed = export.complete(&may_copy, &pace);
         completed.inspect_err(|error| self.note_damage(engine.as_ref(), error))?;
-        Ok(Stage::Exported(directory))
+        Ok(directory)
     }
 
     fn note_damage(&self, engine: &dyn ShardEngine, error: &StoreError) {

@@ -16,17 +16,17 @@
 //! round fails, the cut is void and is attempted again under a new id. Holds, pins and their
 //! results all expire, so a coordinator that dies leaves nothing behind.
 //!
-//! An export is void if its shard has an open decision, because other shards may then lack a part of
-//! that transaction. A backup therefore closes the gate (`gate.rs`) until the logs are closed.
+//! A cut can have a transaction whose parts are not all finished. Each export therefore lists its
+//! parts and open decisions (`unfinished.rs`), from which a backup records the missing finishes.
 
 mod coordinator;
-pub(crate) mod gate;
 mod hold;
 mod jobs;
 mod pace;
 mod protocol;
 #[cfg(test)]
 mod tests;
+mod unfinished;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -41,6 +41,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use coordinator::{CutCoordinator, CutGuard, CutPlan, Target};
 pub(crate) use jobs::{Cuts, ExportGuard};
 pub(crate) use protocol::{Action, CutParticipant, CutRequest, CutResponse, Failure, FailureKind};
+pub(crate) use unfinished::{Unfinished, missing_finishes};
 
 /// The random id of one attempt at a cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -87,7 +88,7 @@ impl CutParticipant {
         &self,
         cut: CutId,
         shard: ShardId,
-    ) -> BoxFuture<'_, Result<ExportGuard, String>> {
+    ) -> BoxFuture<'_, Result<(ExportGuard, Unfinished), String>> {
         Box::pin(async move {
             let taken = self.cuts.take_export(cut, shard).await;
             taken.map_err(|failure| format!("cannot export shard {shard}: {}", failure.reason))

@@ -3,18 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use breccia_shard::transactions::{Attempt, Decide, Identity, Intent, Participant, Request};
 use breccia_store::{Engine, IfMissing, RocksEngine, RocksOptions, key, row};
 use breccia_testkit::waiting::wait_until;
-use breccia_types::{NodeId, ShardId, Slot, Table, TableOptions, Timestamp};
+use breccia_types::{NodeId, ShardId, Table, TableOptions, Timestamp};
 use bytes::Bytes;
 use futures::future::join_all;
 use tokio::sync::watch;
 
-use super::{CutCoordinator, CutRequest};
+use super::CutCoordinator;
 use crate::{MembershipKind, Node, NodeConfig, Peering};
 
 const SHARDS: u32 = 2;
@@ -106,7 +104,7 @@ async fn a_cut_never_has_the_second_of_two_dependent_writes_without_the_first() 
             coordinator_at(first, round_trip).cut_for_backup(chosen).await.expect("cuts");
         let mut counters = Vec::new();
         for ((shard, holder), key) in shards.into_iter().zip(holders).zip(&keys) {
-            let export = holder
+            let (export, _) = holder
                 .wiring()
                 .cut_participant()
                 .take_export(cut.id, shard)
@@ -139,53 +137,5 @@ async fn an_export_that_was_not_taken_is_removed_when_the_guard_is_dropped() {
     assert!(path.exists());
     drop(guard);
     wait_until("the export is removed", async || !path.exists()).await;
-    node.shutdown().await;
-}
-
-/// Commits a transaction without writes in `home`, and leaves its decision open.
-async fn decide(node: &Node, home: ShardId, participant: ShardId) {
-    let slots_of = |shard| node.placement().slot_range(shard).expect("a data shard");
-    let now = node.clock().now();
-    let attempt = Attempt {
-        expires_at: now.saturating_add(Duration::from_secs(100)),
-        id: 1,
-        coordinator: node.id(),
-        home: Slot::new(*slots_of(home).start()).expect("a slot"),
-    };
-    let participants = vec![Participant { slots: slots_of(participant), prepared_at: now }];
-    let intent = Intent::Commit { steps: Vec::new(), participants };
-    let decide = Decide { attempt, shard: home, identity: Identity::default(), intent };
-    let outcome = node.transactions().send_raw(home, Request::Decide(decide).command(None)).await;
-    outcome.expect("is sent").expect("is applied");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_is_repeated_if_a_commit_has_passed_its_expired_gate() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let node = open(&directory.path().join("a"), None).await;
-    node.transactions().pause_resolver(true);
-    let [home, participant] = [0, 1].map(ShardId::new);
-    let mut coordinator = node.wiring().cut_coordinator();
-    let direct = Arc::clone(&coordinator.rpc);
-    let deciding = node.clone();
-    let is_first = AtomicBool::new(true);
-    coordinator.rpc = Arc::new(move |to, request, within| {
-        let is_delayed =
-            matches!(request, CutRequest::Close { .. }) && is_first.swap(false, Ordering::Relaxed);
-        let direct = Arc::clone(&direct);
-        let node = deciding.clone();
-        Box::pin(async move {
-            if is_delayed {
-                decide(&node, home, participant).await;
-            }
-            direct(to, request, within).await
-        })
-    });
-    let chosen = BTreeMap::from([(home, node.id()), (participant, node.id())]);
-    coordinator.cut_for_backup(chosen).await.expect("cuts");
-    // Only the gate of a later attempt can have settled the decision.
-    let locks = node.inner.requests.local.get(home).expect("a replica").data.locks().clone();
-    assert_eq!(locks.read().mark(), 1);
-    assert_eq!(locks.read().open_decisions().len(), 0);
     node.shutdown().await;
 }

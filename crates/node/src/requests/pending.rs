@@ -118,67 +118,18 @@ pub(super) const fn is_stale(wanted: Consistency) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
     use std::sync::Arc;
 
+    use breccia_types::TableOptions;
     use breccia_types::table::Partition;
     use breccia_types::transaction::Step;
-    use breccia_types::{RequestError, TableOptions};
     use futures::FutureExt;
-    use tokio::time::{Instant, sleep, timeout};
+    use tokio::time::sleep;
 
     use super::*;
     use crate::config::NodeConfig;
     use crate::node::Node;
     use crate::transactions::TableStep;
-
-    #[tokio::test]
-    async fn requests_wait_for_a_part_in_order_and_one_that_gives_up_is_never_applied() {
-        let config = NodeConfig { shards: Some(2), ..NodeConfig::in_memory() };
-        let node = Node::open(config).await.expect("opens");
-        let options = TableOptions { partition: Partition::HashTag, ..TableOptions::default() };
-        let table = node.create_table("t", options).await.expect("creates");
-        let put = |key: &'static str, value: &'static str| table.put(key.into(), value.into());
-        let [home, other] = [b"a", b"b"].map(|key| {
-            node.inner.requests.local.get(node.shard_of(node.slot(&table, key))).expect("a replica")
-        });
-        assert_ne!(home.id(), other.id());
-        assert_eq!(node.get(&table, b"a").await, Ok(None));
-        // The gate keeps the transaction between its prepare and its decision.
-        home.close_gate(1, Duration::from_secs(5)).await.expect("closes");
-        let step = |key| TableStep { table: Arc::clone(&table), step: Step::Write(put(key, "1")) };
-        let transactions = node.transactions();
-        let committing = transactions.commit(vec![step("a"), step("b")], None);
-        let waiting = async {
-            while home.data.waits.counters().waiting == 0 {
-                sleep(Duration::from_millis(1)).await;
-            }
-            assert_eq!(node.get_at_once(&table, &"b".into()), Ok(None));
-            let mut reading = pin!(node.get(&table, b"b"));
-            assert!((&mut reading).now_or_never().is_none());
-            let late = [put("{b}late", "0"), put("b", "0")];
-            let lease = Instant::now() + Duration::from_millis(200);
-            let results = node.write_imported(&table, late.iter().collect(), Some(lease)).await;
-            assert_eq!(results, vec![Err(RequestError::LockTimeout { shard: other.id() }); 2]);
-            let mut first = node.write_many(&table, vec![put("b", "2"), put("{b}next", "2")]);
-            let mut second = node.write(&table, put("{b}next", "3"), None);
-            assert!((&mut first).now_or_never().is_none());
-            assert!((&mut second).now_or_never().is_none());
-            assert_eq!(other.data.waits.counters().waiting, 3);
-            home.open_gate(1);
-            assert!(reading.await.expect("reads").is_some());
-            second.await.expect("writes");
-            assert!(first.await.iter().all(Result::is_ok));
-        };
-        let (committed, waited) =
-            tokio::join!(committing, timeout(Duration::from_secs(30), waiting));
-        committed.expect("commits");
-        waited.expect("ends");
-        for (key, expected) in [("b", Some("2")), ("{b}next", Some("3")), ("{b}late", None)] {
-            let row = node.get(&table, key.as_bytes()).await.expect("reads");
-            assert_eq!(row.map(|row| row.value), expected.map(Bytes::from), "{key}");
-        }
-    }
 
     #[tokio::test]
     async fn neither_a_stalled_request_nor_a_stopped_runtime_blocks_the_queue() {

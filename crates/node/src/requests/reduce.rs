@@ -2,14 +2,13 @@
 
 mod brief;
 mod counters;
-mod gate;
 mod pinned;
 mod reader;
 mod start;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use breccia_ring::slots_of_range;
 use breccia_router::{LocalError, LocalReduce, Reduced, Work};
@@ -30,7 +29,6 @@ use tokio::time::Instant;
 
 use self::counters::ReduceCounters;
 use self::reader::ShardReader;
-use crate::cut::gate::wire::REDUCTION as GATE;
 use crate::handles::ReductionsHandle;
 use crate::node::Node;
 use crate::requests::check::check_key;
@@ -39,7 +37,6 @@ use crate::requests::snapshots::exports::Exports;
 use crate::requests::snapshots::leases::Leases;
 use crate::requests::snapshots::wire::SnapshotRequest;
 use crate::storage::local::LocalShard;
-use crate::transactions::Resolver;
 
 /// Partials up to this total size are combined directly on a runtime thread.
 const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
@@ -81,8 +78,6 @@ pub(crate) struct LocalReducer {
     counters: Arc<ReduceCounters>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) exports: Arc<Exports>,
-    /// Finishes transactions for the gate. Empty while the node is opening.
-    pub(super) resolver: Arc<OnceLock<Resolver>>,
 }
 
 impl Node {
@@ -335,7 +330,6 @@ impl LocalReducer {
             counters: Arc::default(),
             leases,
             exports: Arc::default(),
-            resolver: Arc::default(),
         }
     }
 
@@ -404,9 +398,6 @@ impl LocalReducer {
 
 impl LocalReduce for LocalReducer {
     fn reduce(&self, shard: ShardId, work: &Work) -> BoxFuture<'static, Result<Part, LocalError>> {
-        if work.order.reduction == GATE {
-            return self.serve_gate(&[shard], work);
-        }
         self.clone().reduce_shard(shard, work.clone()).boxed()
     }
 
@@ -415,9 +406,6 @@ impl LocalReduce for LocalReducer {
         shards: &[ShardId],
         work: &Work,
     ) -> Option<BoxFuture<'static, Result<Part, LocalError>>> {
-        if work.order.reduction == GATE {
-            return Some(self.serve_gate(shards, work));
-        }
         // Requests for held snapshots are not registered reductions, and so end here.
         let reduction =
             self.reductions.decode(work.order.reduction, work.order.request.clone()).ok()?;
@@ -434,14 +422,12 @@ impl LocalReduce for LocalReducer {
         right: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, RequestError>> {
         let decoded = match SnapshotRequest::of(order) {
-            Ok(None) if order.reduction != GATE => {
-                self.decode(order.reduction, order.request.clone())
-            }
+            Ok(None) => self.decode(order.reduction, order.request.clone()),
             Ok(Some(
                 SnapshotRequest::Read { reduction, request, .. }
                 | SnapshotRequest::Once { reduction, request, .. },
             )) => self.decode(reduction, request),
-            Ok(_) => return ready(Ok([left, right].concat().into())).boxed(),
+            Ok(Some(_)) => return ready(Ok([left, right].concat().into())).boxed(),
             Err(error) => Err(error),
         };
         let reduction = match decoded {

@@ -13,7 +13,6 @@ use super::selections::{FollowerReads, RecentTables};
 use super::snapshots::leases::Leases;
 use super::snapshots::space::SpaceGuard;
 use crate::config::ReduceConfig;
-use crate::cut::gate::Gate;
 use crate::shared::NodeShared;
 use crate::storage::space::Disk;
 
@@ -31,7 +30,6 @@ pub(crate) struct Handle {
     pub(crate) local: LocalExecutor,
     pub(crate) reducer: Reducer,
     pub(crate) local_reducer: LocalReducer,
-    pub(crate) gate: Gate,
     /// Held by the one request that finishes a drop or a switch, so that a name can be used.
     pub(super) fencing: tokio::sync::Mutex<()>,
     pub(super) large_tables: RecentTables,
@@ -73,13 +71,11 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
     }
     let local_reducer = LocalReducer::new(local.clone(), reductions, threads, leases);
     let reducer = Reducer::new(router.clone(), Arc::new(local_reducer.clone()), fan_in);
-    let gate = Gate { view: Arc::clone(&shared.view), reducer: reducer.clone() };
     Handle {
         router,
         local,
         reducer,
         local_reducer,
-        gate,
         fencing: tokio::sync::Mutex::default(),
         large_tables: RecentTables::default(),
         follower_reads: FollowerReads::default(),

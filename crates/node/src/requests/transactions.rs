@@ -41,7 +41,6 @@ pub(crate) fn start(shared: &NodeShared, requests: &super::Handle) -> Handle {
         unsettled: Mutex::default(),
     });
     let resolver = Resolver::new(Arc::clone(&cluster));
-    requests.local_reducer.resolver.get_or_init(|| resolver.clone());
     shared.tasks.spawn("transaction-resolver", resolver.clone().run(shared.tasks.stop.clone()));
     shared.tasks.spawn("unique-upkeep", Upkeep::new(&cluster).run(shared.tasks.stop.clone()));
     let coordinators = Coordinators::new(

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::blocking::on_disk;
 use super::error::RestoreError;
+use super::finishes::Finishes;
 use super::founding::begin_shard;
 use super::source::{BackupSource, FetchProgress, OnProgress};
 use crate::storage::replicas::LocalReplicas;
@@ -79,9 +80,11 @@ impl ShardFetcher {
         tracing::info!(%shard, backup = record.backup, bytes, "fetching a shard");
         fetcher.fetch_missing(shard, &directory).await?;
         let files = directory.clone();
+        let finishes = Finishes::of(fetcher.summary(), shard);
         let import = move |engine: &dyn Engine| {
             engine.check_export(shard, &files)?;
             let imported = engine.import_shard(shard, &files)?;
+            finishes.apply(engine)?;
             begin_shard(engine, imported.as_ref(), shard, (replica, node))
         };
         let opened = self.replicas.open_restored((shard, replica), import).await;

@@ -17,6 +17,7 @@ use breccia_types::{
 
 use super::directory::{Claim, Record};
 use super::error::{BackupShard, RestoreError};
+use super::finishes::Finishes;
 use super::scratch::{Scratch, open_engine};
 use crate::base::keys::Keys;
 use crate::storage::directory::DATABASE_DIRECTORY;
@@ -126,11 +127,16 @@ impl Unfinished {
     }
 
     /// Imports the data shard that was just fetched.
-    pub(super) fn add_shard(&self, of: BackupShard) -> Result<(), RestoreError> {
+    pub(super) fn add_shard(
+        &self,
+        of: BackupShard,
+        finishes: Finishes,
+    ) -> Result<(), RestoreError> {
         let Layout { founder: Member { node, .. }, placement, .. } = &self.layout;
         let place = placement.replica_on(of.shard, *node);
         let place = place.ok_or_else(|| of.unreadable("it has no slots"))?;
         let imported = self.scratch.import_into(&self.engine, of)?;
+        finishes.apply(&self.engine).map_err(|error| of.store_error(error))?;
         let begun = begin_shard(&self.engine, imported.as_ref(), of.shard, (place.replica, *node));
         begun.map_err(|error| of.store_error(error))
     }

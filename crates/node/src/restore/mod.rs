@@ -8,6 +8,7 @@
 //! nodes of a new cluster each fetch their own shards.
 
 mod error;
+mod finishes;
 mod source;
 
 mod directory;

@@ -121,7 +121,7 @@ impl Replay {
         shard: ShardId,
     ) -> Result<bool, RestoreError> {
         let is_last = self.load_base(into, earlier, shard).await?;
-        self.scratch.load(&mut self.later, shard).await?;
+        self.scratch.load_finished(&mut self.later, shard).await?;
         let applied = into.run(move |it| Ok(read_applied(it.engine.open_shard(shard)?.as_ref())?));
         let applied = applied.await?.timestamp;
         self.check_feed(shard, applied).await?;
@@ -174,6 +174,7 @@ impl Replay {
         let unrelated = || self.interval.not_covered("the backups have unrelated shards");
         let (parent, slots, is_last) = found.ok_or_else(unrelated)?;
         if self.parent.take() != Some(parent) {
+            // The later backup's feed has the parts that are unfinished in this one.
             into.load(earlier, parent).await?;
         }
         if parent != shard {

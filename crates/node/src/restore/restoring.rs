@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use super::blocking::{Blocking, on_disk};
 use super::directory::{Claim, Contents, FORMAT, Record, inspect};
 use super::error::RestoreError;
+use super::finishes::Finishes;
 use super::founding::{Layout, Unfinished};
 use super::scratch::check_space;
 use super::source::{BackupSource, Fetcher, OnProgress};
@@ -167,7 +168,8 @@ async fn add_shards(
     for shard in fetcher.data_shards() {
         fetcher.fetch(shard, &incoming).await?;
         let of = fetcher.shard(shard);
-        unfinished.run(move |unfinished| unfinished.add_shard(of)).await?;
+        let finishes = Finishes::of(fetcher.summary(), shard);
+        unfinished.run(move |unfinished| unfinished.add_shard(of, finishes)).await?;
         fetcher.finish_shard();
     }
     Ok(is_secured)

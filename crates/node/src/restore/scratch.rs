@@ -13,6 +13,7 @@ use tempfile::TempDir;
 
 use super::blocking::Blocking;
 use super::error::{BackupShard, RestoreError};
+use super::finishes::Finishes;
 use super::source::Fetcher;
 use crate::storage::maintenance::{default_reserve, disk_space};
 use crate::storage::open_files::allow_many_files;
@@ -118,6 +119,17 @@ impl Blocking<Scratch> {
         fetcher.fetch(shard, &clearing.await?).await?;
         let of = fetcher.shard(shard);
         self.run(move |scratch| scratch.import_into(&scratch.engine, of).map(drop)).await
+    }
+
+    /// Like [`Blocking::load`], and applies the shard's parts of committed transactions.
+    pub(super) async fn load_finished(
+        &self,
+        fetcher: &mut Fetcher,
+        shard: ShardId,
+    ) -> Result<(), RestoreError> {
+        self.load(fetcher, shard).await?;
+        let (finishes, of) = (Finishes::of(fetcher.summary(), shard), fetcher.shard(shard));
+        self.run(move |it| finishes.apply(&it.engine).map_err(|error| of.store_error(error))).await
     }
 
     /// Loads the meta shard, and returns the cluster state in it.

@@ -335,7 +335,7 @@ impl<R: Send + 'static> BackupPages<R> {
                             let loading = replay.load(scratch, &mut self.fetcher, shard);
                             self.ends_fetched_shard = loading.await?;
                         }
-                        None => scratch.load(&mut self.fetcher, shard).await?,
+                        None => scratch.load_finished(&mut self.fetcher, shard).await?,
                     }
                     self.loaded = Some(shard);
                 }

@@ -131,7 +131,7 @@ async fn read_shards(
     let mut shards = Vec::new();
     for shard in [ShardId::META].into_iter().chain(data_shards) {
         if shard != ShardId::META {
-            scratch.load(fetcher, shard).await?;
+            scratch.load_finished(fetcher, shard).await?;
         }
         let (checker, of) = (Arc::clone(&checker), fetcher.shard(shard));
         let reading = scratch

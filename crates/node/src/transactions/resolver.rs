@@ -26,7 +26,7 @@ const IDLE_PAUSE: Duration = Duration::from_millis(250);
 /// leader that has just died. Later ones grow with the record's age, in case a shard is just slow.
 const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const TIMEOUT_MAX: Duration = Duration::from_secs(15);
-/// The most resolutions that a recovery or a view starts at once.
+/// The most resolutions that a recovery starts at once.
 const BATCH_MAX: usize = 1_024;
 /// The most aborted parts that the node remembers for a recovery.
 const ABORTS_MAX: usize = 1_000;
@@ -182,23 +182,6 @@ impl Resolver {
             rows.push(format!("and {} more", part.keys().len() - KEYS_SHOWN_MAX));
         }
         format!("{} has no decision, and was aborted in {shard}: {}", part.attempt, rows.join(", "))
-    }
-
-    /// Finishes and settles the decisions that are open in this node's replica of a shard.
-    pub(crate) async fn settle_now(
-        &self,
-        shard: ShardId,
-        deadline: Instant,
-    ) -> Result<(), RequestError> {
-        let cluster = self.cluster.as_ref();
-        let deadline = deadline - cluster.started;
-        let open = self.read(shard, |table| Some(Vec::from_iter(table.open_decisions().cloned())));
-        for decisions in open.unwrap_or_default().chunks(BATCH_MAX) {
-            try_join_all(decisions.iter().map(|it| finish(cluster, it, deadline))).await?;
-            let attempts = decisions.iter().map(|it| it.attempt).collect();
-            settle(cluster, attempts, deadline).await?;
-        }
-        Ok(())
     }
 
     /// Resolves all abandoned parts without delay, and describes those that were recently aborted.

@@ -4,10 +4,11 @@
 //! it, with the contents [`ABANDONED`], for all earlier backups that are not complete. From then on
 //! the last complete backup cannot change, so retention keeps the pieces that this backup reuses.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use breccia_types::{ClusterId, Level, Timestamp};
+use breccia_types::{ClusterId, Level, ShardId, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,7 @@ pub struct Completion {
     level: Level,
     writes_held: Duration,
     shards: Vec<(Receipt, Option<RangeInclusive<u16>>)>,
+    finishes: BTreeMap<ShardId, Vec<u8>>,
 }
 
 impl Repository {
@@ -167,7 +169,14 @@ impl Completion {
     /// Creates a completion without shards. `taken_at` is the timestamp of the cut.
     #[must_use]
     pub fn new(attempt: Attempt, taken_at: Timestamp, level: Level, writes_held: Duration) -> Self {
-        Self { attempt, taken_at, level, writes_held, shards: Vec::new() }
+        Self {
+            attempt,
+            taken_at,
+            level,
+            writes_held,
+            shards: Vec::new(),
+            finishes: BTreeMap::new(),
+        }
     }
 
     /// Adds an uploaded shard with its slots, which are `None` for the meta shard.
@@ -175,7 +184,12 @@ impl Completion {
         self.shards.push((receipt, slots));
     }
 
-    fn into_done(self) -> Result<Done, Error> {
+    /// Sets the [`ShardSummary::finishes`](crate::ShardSummary::finishes) of a shard.
+    pub fn add_finishes(&mut self, shard: ShardId, command: Vec<u8>) {
+        self.finishes.insert(shard, command);
+    }
+
+    fn into_done(mut self) -> Result<Done, Error> {
         let mut shards = Vec::new();
         for (receipt, slots) in self.shards {
             let Receipt { shard: id, size_bytes, new_bytes, attempt, list, .. } = receipt;
@@ -183,7 +197,8 @@ impl Completion {
                 let reason = format!("shard {id} was uploaded for another attempt");
                 return Err(Error::Invalid { reason });
             }
-            shards.push(DoneShard { id, slots, size_bytes, new_bytes, list });
+            let finishes = self.finishes.remove(&id).unwrap_or_default();
+            shards.push(DoneShard { id, slots, size_bytes, new_bytes, list, finishes });
         }
         shards.sort_by_key(|shard| shard.id);
         let done = Done {

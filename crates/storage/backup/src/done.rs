@@ -38,6 +38,8 @@ pub(crate) struct DoneShard {
     pub(crate) size_bytes: u64,
     pub(crate) new_bytes: u64,
     pub(crate) list: ListReference,
+    #[serde(default, with = "hex", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) finishes: Vec<u8>,
 }
 
 /// A `done` object whose checksum is correct, but which anyone could have written.
@@ -114,6 +116,7 @@ impl Done {
             slots: shard.slots.clone(),
             size_bytes: shard.size_bytes,
             new_bytes: shard.new_bytes,
+            finishes: shard.finishes.clone(),
         });
         Summary {
             cluster,

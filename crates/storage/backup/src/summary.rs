@@ -44,4 +44,8 @@ pub struct ShardSummary {
     pub size_bytes: u64,
     /// The size of the pieces that were not taken over from the previous backup.
     pub new_bytes: u64,
+    /// The command that applies the shard's parts of committed transactions, if it has any that are
+    /// unfinished.
+    #[serde(skip)]
+    pub finishes: Vec<u8>,
 }

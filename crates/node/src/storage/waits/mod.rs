@@ -6,7 +6,6 @@
 //!
 //! Safety does not depend on the queue of writes: the state machine checks every command again.
 
-mod gate;
 mod queue;
 mod reads;
 mod turn;
@@ -25,8 +24,6 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
-use self::gate::Gate;
-pub(crate) use self::gate::GateError;
 use self::queue::{Needs, Obstacle, Queue, Released, Ticket};
 pub(crate) use self::reads::read_claim;
 use self::turn::{Admission, Place, Turn};
@@ -38,7 +35,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The number and the total size of the requests that may wait in one shard.
 const WAITERS_MAX: usize = 10_000;
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// How often deadlines, leases and the leadership are checked while requests wait.
+/// How often deadlines and the leadership are checked while requests wait.
 const TICK: Duration = Duration::from_millis(10);
 /// The interval between sweeps. A request that is running in two of them loses its place.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,15 +49,12 @@ pub(crate) struct Waits {
     version: AtomicU64,
     /// Wakes the task that serves the queue.
     changed: Notify,
-    /// Wakes the callers that are closing the gate.
-    drained: Notify,
     runtime: OnceLock<Handle>,
 }
 
 #[derive(Default)]
 struct State {
     queue: Queue<Waiter>,
-    gate: Gate,
     waiting_bytes: usize,
     is_served: bool,
     swept_at: Option<Instant>,
@@ -77,7 +71,7 @@ struct Waiter {
     reply: oneshot::Sender<Result<Turn, WaitError>>,
 }
 
-/// Statistics of the waits for locks and for the gate, since the replica was opened.
+/// Statistics of the waits for locks since the replica was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct WaitCounters {
     /// The number of requests that are waiting, and how long the first of them has waited.
@@ -141,7 +135,7 @@ impl State {
 
 impl LocalShard {
     fn obstacle(&self, state: &State, needs: &Needs) -> Option<Obstacle> {
-        state.queue.obstacle(needs, &*self.data.locks().read(), state.gate.is_closed())
+        state.queue.obstacle(needs, &*self.data.locks().read())
     }
 
     /// Lets a request run, or queues it until `deadline` if it has an obstacle.
@@ -209,8 +203,8 @@ impl LocalShard {
         }
     }
 
-    /// Ends every wait that can end, and then calls `then` without unlocking the state in between.
-    fn advance<T>(&self, then: impl FnOnce(&mut State, Instant) -> T) -> T {
+    /// Ends every wait that can end. Returns whether any remains.
+    fn advance(&self) -> bool {
         let mut replies = Vec::new();
         let mut state = self.data.waits.state.write();
         let now = Instant::now();
@@ -225,9 +219,7 @@ impl LocalShard {
             state.swept_at = Some(now);
             self.sweep(&mut state);
         }
-        state.gate.expire(now);
-        let is_gate_closed = state.gate.is_closed();
-        let released = state.queue.release(&*self.data.locks().read(), is_gate_closed);
+        let released = state.queue.release(&*self.data.locks().read());
         for Released { item: waiter, ticket } in released {
             state.on_wait_ended(&waiter, now);
             let mut turn = self.start(&mut state, ticket, waiter.commands);
@@ -236,13 +228,14 @@ impl LocalShard {
             }
             replies.push((waiter.reply, turn));
         }
-        let result = then(&mut state, now);
+        let is_served = state.queue.waiting().len() > 0;
+        state.is_served = is_served;
         // Sending drops the turn if its client has just stopped waiting.
         drop(state);
         for (reply, turn) in replies {
             let _ = reply.send(turn);
         }
-        result
+        is_served
     }
 
     /// Frees the places of requests whose futures are no longer polled.
@@ -271,11 +264,8 @@ async fn serve(waits: Arc<Waits>, data: Weak<ShardData>, group: Weak<RaftGroup>)
     loop {
         let _ = timeout(TICK, waits.changed.notified()).await;
         let Some((data, group)) = data.upgrade().zip(group.upgrade()) else { break };
-        let is_served = LocalShard { data, group }.advance(|state, _| {
-            state.is_served = state.queue.waiting().len() > 0;
-            state.is_served
-        });
-        if !is_served {
+        let shard = LocalShard { data, group };
+        if !shard.advance() {
             return;
         }
     }

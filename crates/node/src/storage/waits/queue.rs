@@ -40,8 +40,6 @@ pub(super) enum Kind {
     /// Commands that leave no lock behind.
     Write,
     Prepare(Attempt),
-    /// A commit across shards. Its transaction holds locks elsewhere, so it waits only for the gate.
-    Decision,
     /// A read that continues once its rows have no pending writes.
     Read,
     /// A read whose rows must have no pending writes for as long as it runs.
@@ -51,7 +49,6 @@ pub(super) enum Kind {
 /// One reason why a request must wait. The others are looked for only when this one is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Obstacle {
-    Gate,
     /// A part has locked the claim at this position.
     Lock(usize),
     Earlier(Ticket),
@@ -115,23 +112,9 @@ impl<T> Queue<T> {
         self.entries.contains_key(&ticket)
     }
 
-    pub(super) fn oldest_at_gate(&self) -> Option<&T> {
-        self.waiting.values().find(|it| it.obstacle == Obstacle::Gate).map(|it| &it.item)
-    }
-
-    pub(super) fn has_running_decisions(&self) -> bool {
-        let mut decisions = self.entries.iter().filter(|(_, needs)| needs.kind == Kind::Decision);
-        decisions.any(|(ticket, _)| !self.waiting.contains_key(ticket))
-    }
-
     /// Returns the reason why a request that arrives now must wait, if there is one.
-    pub(super) fn obstacle(
-        &self,
-        needs: &Needs,
-        locks: &impl AppliedLocks,
-        is_gate_closed: bool,
-    ) -> Option<Obstacle> {
-        self.find_obstacle(self.next, needs, None, locks, is_gate_closed)
+    pub(super) fn obstacle(&self, needs: &Needs, locks: &impl AppliedLocks) -> Option<Obstacle> {
+        self.find_obstacle(self.next, needs, None, locks)
     }
 
     /// Records a request that has no obstacle. Returns its ticket if it keeps a place.
@@ -145,16 +128,12 @@ impl<T> Queue<T> {
     }
 
     /// Returns the requests that have no obstacle anymore, in the order in which they must run.
-    pub(super) fn release(
-        &mut self,
-        locks: &impl AppliedLocks,
-        is_gate_closed: bool,
-    ) -> Vec<Released<T>> {
+    pub(super) fn release(&mut self, locks: &impl AppliedLocks) -> Vec<Released<T>> {
         let mut released = Vec::new();
         let known = Vec::from_iter(self.waiting.iter().map(|(ticket, it)| (*ticket, it.obstacle)));
         for (ticket, known) in known {
             let Some(needs) = self.entries.get(&ticket) else { continue };
-            let found = self.find_obstacle(ticket, needs, Some(known), locks, is_gate_closed);
+            let found = self.find_obstacle(ticket, needs, Some(known), locks);
             if let Some(obstacle) = found {
                 self.waiting.entry(ticket).and_modify(|waiting| waiting.obstacle = obstacle);
             } else if needs.kind.keeps_place() {
@@ -220,10 +199,8 @@ impl<T> Queue<T> {
         Needs { kind, claims }: &Needs,
         known: Option<Obstacle>,
         locks: &impl AppliedLocks,
-        is_gate_closed: bool,
     ) -> Option<Obstacle> {
         match (kind, known) {
-            (Kind::Decision, _) => is_gate_closed.then_some(Obstacle::Gate),
             // A repeated prepare must not wait for its own locks, or for requests that do.
             (Kind::Prepare(attempt), _) if locks.has_part(attempt) => None,
             (_, Some(Obstacle::Earlier(earlier))) if self.entries.contains_key(&earlier) => known,
@@ -266,7 +243,7 @@ impl<T> Queue<T> {
 impl Kind {
     /// Whether the request still matters to others while it runs.
     const fn keeps_place(self) -> bool {
-        matches!(self, Self::Prepare(_) | Self::Decision | Self::GuardedRead)
+        matches!(self, Self::Prepare(_) | Self::GuardedRead)
     }
 }
 

@@ -81,9 +81,6 @@ impl Drop for Place {
         if state.is_served {
             self.waits.changed.notify_one();
         }
-        if state.gate.is_closed() {
-            self.waits.drained.notify_waiters();
-        }
     }
 }
 

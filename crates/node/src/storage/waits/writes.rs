@@ -77,10 +77,6 @@ impl LocalShard {
             return self.propose_now(commands);
         };
         let kind = match &request {
-            _ if request.commits_across_shards() => {
-                let needs = Needs { kind: Kind::Decision, claims: Vec::new() };
-                return self.enqueue(needs, commands, true, deadline);
-            }
             // The log will reject the command, so it need not wait for locks.
             _ if self.uses_dropped_table(&request) => return self.propose_now(commands),
             Request::Prepare(prepare) => Kind::Prepare(prepare.attempt),

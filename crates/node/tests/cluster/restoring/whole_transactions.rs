@@ -76,7 +76,7 @@ impl Bank {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_finishes_decided_transactions_and_a_restore_aborts_prepared_ones() {
+async fn a_restore_finishes_decided_transactions_and_aborts_prepared_ones() {
     let bank = Bank::open().await;
     bank.prepare(1).await.decide().await;
     let other_keys = keys_apart(&bank.node, &bank.tables[0], "other");
@@ -85,16 +85,42 @@ async fn a_backup_finishes_decided_transactions_and_a_restore_aborts_prepared_on
     bank.node.shutdown().await;
     assert_eq!(bank.values("b", None).await.expect("restores"), [r#"{"n":-1}"#]);
     let verified = verify(bank.store.newest(), VerifyOptions::new(bank.scratch.path())).await;
-    assert_eq!(verified.expect("is intact").rows(), 2);
+    let verified = verified.expect("is intact");
+    assert_eq!(verified.rows(), 2);
+    let unfinished = verified.backup.shards.iter().filter(|shard| !shard.finishes.is_empty());
+    assert_eq!(unfinished.count(), 1);
 
     let data = temporary();
     bank.store.restore(data.path()).await.expect("restores");
     let node = Node::open(single(data.path())).await.expect("opens");
     let has_no_parts = async || node.transactions().stored().await.is_ok_and(|it| it.parts == 0);
-    wait_until("the part is aborted", has_no_parts).await;
+    let debit = node.get(&bank.tables[1], &bank.keys[1]).await.expect("reads");
+    assert_eq!(debit.expect("is committed").value, r#"{"n":-1}"#);
+    wait_until("the other part is aborted", has_no_parts).await;
     assert_eq!(rows(&node, "b", "").await.len(), 1);
     let steps = transfer(&bank.tables, &other_keys, 3).to_vec();
     node.transactions().commit(steps, None).await.expect("no lock remains");
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_rows_that_a_restore_finishes_expire_with_the_rest_of_their_transaction() {
+    const TTL: Duration = Duration::from_secs(1);
+    let bank = Bank::open().await;
+    let options = TableOptions { ttl: Some(TTL), ..TableOptions::default() };
+    let table = bank.node.create_table("brief", options).await.expect("creates");
+    let steps = transfer(&[Arc::clone(&table), Arc::clone(&table)], &bank.keys, 1);
+    Phased::prepare(&bank.node, steps).await.decide().await;
+    bank.back_up().await;
+    bank.node.shutdown().await;
+    tokio::time::sleep(TTL).await;
+
+    let data = temporary();
+    bank.store.restore(data.path()).await.expect("restores");
+    let node = Node::open(single(data.path())).await.expect("opens");
+    for key in &bank.keys {
+        assert_eq!(node.get(&table, key).await, Ok(None));
+    }
     node.shutdown().await;
 }
 
@@ -105,7 +131,7 @@ async fn a_moment_has_a_transaction_from_its_decision_on_whenever_that_was_finis
     bank.back_up().await;
     let first = across_earlier_backup.decide().await;
     across_earlier_backup.finish(&first).await;
-    // The later backup finishes this one, in a table that has been replaced by then.
+    // The restore finishes this one, in a table that has been replaced by then.
     let second = bank.prepare(2).await.decide().await;
     bank.node.replacements().stage("b", None, false).await.expect("stages");
     let mut options = PublishOptions::default();

@@ -7,7 +7,8 @@ use breccia_node::{Consistency, RequestContext, TableStep};
 use breccia_shard::transactions::Reply;
 use breccia_testkit::phases::{Phased, blocked};
 use breccia_types::kv::KvWrite;
-use breccia_types::{RequestError, RequestId, Table, TableKind};
+use breccia_types::table::Partition;
+use breccia_types::{RequestError, RequestId, Table, TableKind, TableOptions};
 use tokio::time::Instant;
 
 use super::{
@@ -40,6 +41,32 @@ async fn gets_and_writes_wait_in_order_while_scans_and_stale_reads_pass() {
     held.commit().await;
     tokio::join!(first, second).1.expect("commits");
     assert_eq!(rows(&node, &table).await, "0=held 2=first 3=free 4=second");
+}
+
+#[tokio::test]
+async fn requests_wait_for_a_part_in_order_and_one_that_gives_up_is_never_applied() {
+    let node = in_memory().await;
+    let options = TableOptions { partition: Partition::HashTag, ..TableOptions::default() };
+    let table = node.create_table("t", options).await.expect("creates");
+    let put = |key: &'static str, value: &'static str| table.put(key.into(), value.into());
+    let held = Phased::prepare(&node, ["a", "b"].map(|key| step(&table, put(key, "1")))).await;
+    let reading = blocked([&node], node.get(&table, b"b")).await;
+    let late = [put("{b}late", "0"), put("b", "0")];
+    let lease = Instant::now() + Duration::from_millis(200);
+    let results = node.write_imported(&table, late.iter().collect(), Some(lease)).await;
+    let shard = node.shard_of(node.slot(&table, b"b"));
+    assert_eq!(results, vec![Err(RequestError::LockTimeout { shard }); 2]);
+    let writes = vec![put("b", "2"), put("{b}next", "2")];
+    let first = blocked([&node], node.write_many(&table, writes)).await;
+    let second = blocked([&node], node.write(&table, put("{b}next", "3"), None)).await;
+    held.commit().await;
+    assert!(reading.await.expect("reads").is_some());
+    second.await.expect("writes");
+    assert!(first.await.iter().all(Result::is_ok));
+    for (key, expected) in [("b", Some("2")), ("{b}next", Some("3")), ("{b}late", None)] {
+        let row = node.get(&table, key.as_bytes()).await.expect("reads");
+        assert_eq!(row.map(|row| row.value), expected.map(Into::into), "{key}");
+    }
 }
 
 #[tokio::test]

@@ -35,6 +35,7 @@ pub struct LockTable {
     pub(super) decisions: BTreeMap<Attempt, Decision>,
     pub(super) holders: Holders,
     pub(super) part_bytes: usize,
+    /// The number of decisions. Only replicas of 0.4.0 use it, but all must store the same record.
     pub(super) mark: u64,
     pub(super) tables_with_feeds: BTreeSet<TableId>,
     pub(super) frozen: BTreeSet<TableId>,
@@ -147,13 +148,6 @@ impl LockTable {
     /// Returns the decisions that are not settled, in the order of their attempts.
     pub fn open_decisions(&self) -> impl ExactSizeIterator<Item = &Decision> {
         self.decisions.values()
-    }
-
-    /// Returns the decision mark, which increases with every commit across shards that this shard
-    /// decides.
-    #[must_use]
-    pub const fn mark(&self) -> u64 {
-        self.mark
     }
 
     /// Returns the number of locked rows.

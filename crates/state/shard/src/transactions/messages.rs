@@ -286,12 +286,6 @@ impl Request {
         }
     }
 
-    /// Whether the command can change the [decision mark](super::LockTable::mark).
-    #[must_use]
-    pub fn commits_across_shards(&self) -> bool {
-        !self.participants().is_empty()
-    }
-
     /// Whether the command may wait for locks. Any other could deadlock in a queue.
     #[must_use]
     pub fn waits(&self) -> bool {
@@ -312,7 +306,9 @@ impl Request {
         }
     }
 
-    fn participants(&self) -> &[Participant] {
+    /// Returns the parts that the command commits.
+    #[must_use]
+    pub fn participants(&self) -> &[Participant] {
         match self {
             Self::Decide(Decide {
                 intent:

@@ -112,7 +112,7 @@ impl Message {
     }
 
     pub(crate) fn commits_across_shards(&self) -> bool {
-        self.request.as_ref().is_some_and(Request::commits_across_shards)
+        self.request.as_ref().is_some_and(|request| !request.participants().is_empty())
     }
 
     /// Whether the sender may get the response of any copy.

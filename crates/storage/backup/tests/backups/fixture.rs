@@ -9,6 +9,24 @@ use breccia_types::{Level, ShardId};
 use crate::cluster::{Cluster, HIGH, ID, LOW, hour, key};
 
 #[tokio::test]
+async fn the_finishes_of_a_shard_are_stored_in_hexadecimal() {
+    let (mut cluster, store) = (Cluster::new(None), tempfile::tempdir().unwrap());
+    cluster.configure(Location::directory(store.path()), None);
+    let attempt = cluster.repository.begin(ID, 1).await.unwrap();
+    let mut completion = cluster.upload_all(&attempt).await.unwrap();
+    completion.add_finishes(LOW, vec![1, 0xab]);
+    cluster.repository.complete(completion).await.unwrap();
+    let backups = std::fs::read_dir(store.path().join(format!("{ID}/backups"))).unwrap();
+    let done = backups.last().unwrap().unwrap().path().join("done");
+    let done = std::fs::read_to_string(done).unwrap();
+    assert_eq!(Vec::from_iter(done.matches("finishes")).len(), 1);
+    assert!(done.contains(r#""finishes":"01ab""#), "{done}");
+    let listing = cluster.repository.list(ID).await.unwrap();
+    let finishes = listing.backups[0].shards.iter().map(|shard| shard.finishes.as_slice());
+    assert_eq!(Vec::from_iter(finishes), [&[][..], &[1, 0xab], &[]]);
+}
+
+#[tokio::test]
 async fn backups_of_format_1_are_readable() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/format-1");
     let update = FORMAT == 1 && std::env::var_os("UPDATE_FIXTURES").is_some();

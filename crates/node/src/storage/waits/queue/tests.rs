@@ -45,7 +45,6 @@ struct Leader {
     queue: Queue<u64>,
     parts: Parts,
     places: BTreeMap<u64, Ticket>,
-    is_gate_closed: bool,
 }
 
 impl Leader {
@@ -57,7 +56,7 @@ impl Leader {
     /// Returns whether the request runs at once.
     fn runs(&mut self, id: u64, kind: Kind, claims: Vec<Claim>) -> bool {
         let needs = Needs { kind, claims };
-        let obstacle = self.queue.obstacle(&needs, &self.parts, self.is_gate_closed);
+        let obstacle = self.queue.obstacle(&needs, &self.parts);
         match obstacle {
             Some(obstacle) => self.queue.wait(needs, obstacle, id),
             None => self.places.extend(self.queue.run(needs).map(|ticket| (id, ticket))),
@@ -66,7 +65,7 @@ impl Leader {
     }
 
     fn release(&mut self) -> Vec<u64> {
-        let released = self.queue.release(&self.parts, self.is_gate_closed);
+        let released = self.queue.release(&self.parts);
         self.places.extend(released.iter().filter_map(|it| Some((it.item, it.ticket?))));
         released.iter().map(|it| it.item).collect()
     }
@@ -147,21 +146,6 @@ fn ranges_and_slots_wait_for_proposed_prepares_and_hold_back_later_ones() {
         assert!(leader.apply(1).is_empty());
         assert_eq!(leader.finish(1), [2, 3]);
     }
-}
-
-#[test]
-fn a_closed_gate_holds_back_only_new_decisions() {
-    let mut leader = Leader::default();
-    assert!(leader.runs(1, Kind::Decision, Vec::new()));
-    leader.is_gate_closed = true;
-    assert!(!leader.runs(2, Kind::Decision, Vec::new()));
-    assert!(leader.runs(3, prepare(3), rows("a", Exclusive)));
-    assert!(leader.queue.has_running_decisions());
-    assert!(leader.apply(1).is_empty());
-    assert!(!leader.queue.has_running_decisions());
-    assert_eq!(leader.queue.oldest_at_gate(), Some(&2));
-    leader.is_gate_closed = false;
-    assert_eq!(leader.release(), [2]);
 }
 
 #[test]

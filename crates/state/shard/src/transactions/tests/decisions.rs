@@ -16,7 +16,7 @@ fn guards_see_the_state_before_the_transaction_and_writes_apply_in_order() {
     let part = replica.hold(3, &steps("b"));
     replica.finish(&[part]);
     assert_eq!(["a", "b"].map(|key| replica.value(PLAIN, key).expect("exists")), ["2", "2"]);
-    assert_eq!(LockTable::load(replica.rows.as_ref()).map(|it| it.mark()), Ok(0));
+    assert_eq!(LockTable::load(replica.rows.as_ref()).map(|it| it.mark), Ok(0));
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn a_decision_is_kept_until_it_is_both_settled_and_expired() {
     assert_eq!(replica.send(&Request::Resolve(attempt(2))), open);
     replica.send(&Request::Settle(vec![attempt(2)]));
     assert_eq!(replica.value(SUMS, "m"), Some(sum(2)));
-    assert_eq!(LockTable::load(replica.rows.as_ref()).map(|it| it.mark()), Ok(2));
+    assert_eq!(LockTable::load(replica.rows.as_ref()).map(|it| it.mark), Ok(2));
     for [_, stored] in replica.stored(TRANSACTIONS_TABLE_ID) {
         assert!(row::decode_head(&stored).expect("a row").is_expired(at(120)));
     }
