@@ -71,9 +71,8 @@ impl Table {
         self.request(Get { slot, message })
     }
 
-    /// Reads up to 100,000 rows. Returns one entry per key, in the order of the keys. Each 10,000
-    /// keys, or 8 MiB of them, are read from one snapshot, and their rows may total 64 MiB. If the
-    /// table is replaced meanwhile, all rows come from the same load.
+    /// Reads up to 100,000 rows. Returns one entry per key, in the order of the keys. The rows
+    /// are read from one snapshot, and may total 64 MiB.
     ///
     /// ```no_run
     /// # async fn example(table: breccia_client::Table) -> Result<(), breccia_client::Error> {

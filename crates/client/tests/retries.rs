@@ -207,12 +207,13 @@ async fn a_node_that_rejects_a_stream_is_asked_once_and_gets_unary_calls() {
 }
 
 #[tokio::test]
-async fn a_multi_get_whose_messages_span_a_publish_is_read_again() {
-    let (fake, _, table) = start().await;
-    fake.read_from([16, 17, 17, 17]);
-    // These keys need two messages.
-    let rows = table.multi_get((0..10_001).map(|key| key.to_string())).await.expect("reads");
-    assert_eq!(rows.iter().flatten().filter(|row| row.value == "17").count(), 10_001);
+async fn a_multi_get_that_no_node_would_accept_is_not_sent() {
+    let (_fake, _, table) = start().await;
+    let many = table.multi_get(vec!["k"; 100_001]).await.expect_err("has too many keys");
+    assert_eq!(many.code(), Some(Code::TooManyKeys));
+    let long = table.multi_get(vec![vec![0; 60_000]; 1_200]).await.expect_err("is too large");
+    assert_eq!(long.code(), Some(Code::InvalidArgument), "{long}");
+    assert_eq!(table.multi_get([""; 0]).await.expect("reads nothing"), []);
 }
 
 #[tokio::test]

@@ -57,6 +57,8 @@ pub const PAGE_ROWS_MAX: usize = 100_000;
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of keys in a multi-get.
 pub const MULTI_GET_KEYS_MAX: usize = 100_000;
+/// The maximum size of the rows that a multi-get returns. More must be requested in parts.
+pub const MULTI_GET_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum size of the commands that are proposed together, in bytes. A proposal is never
 /// split, so this must fit the largest encoded batch. Messages between nodes are slightly larger.

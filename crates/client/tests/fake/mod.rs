@@ -11,9 +11,7 @@ use breccia_api::v1::admin_server::{Admin, AdminServer};
 use breccia_api::v1::key_value_server::{KeyValue, KeyValueServer};
 use breccia_api::v1::multiplex_server::MultiplexServer;
 use breccia_api::v1::tables_server::{Tables, TablesServer};
-use breccia_api::{
-    ACTOR_METADATA, CLUSTER_METADATA, CODE_METADATA, CONSISTENCY_METADATA, TABLE_ID_METADATA, v1,
-};
+use breccia_api::{ACTOR_METADATA, CLUSTER_METADATA, CODE_METADATA, CONSISTENCY_METADATA, v1};
 use bytes::Bytes;
 use futures::Stream;
 use futures::stream;
@@ -47,8 +45,6 @@ struct State {
     fails_for_ever: bool,
     /// What each scan streams.
     scans: VecDeque<Vec<Result<v1::ScanPage, Status>>>,
-    /// The ids of the tables that the next multi-gets read.
-    table_ids: VecDeque<u32>,
     /// Whether the node accepts streams of calls.
     multiplexes: bool,
     /// How the stream of calls ends when its next message arrives.
@@ -94,11 +90,6 @@ impl Fake {
 
     pub(crate) fn stream(&self, pages: Vec<Result<v1::ScanPage, Status>>) {
         self.state(|state| state.scans.push_back(pages));
-    }
-
-    /// Answers the next multi-gets from the tables with these ids. Each value is its table's id.
-    pub(crate) fn read_from(&self, table_ids: impl IntoIterator<Item = u32>) {
-        self.state(|state| state.table_ids.extend(table_ids));
     }
 
     pub(crate) fn seen(&self) -> Seen {
@@ -305,16 +296,8 @@ impl KeyValue for Fake {
         Ok(Response::new(Box::pin(stream::iter(pages))))
     }
 
-    async fn multi_get(
-        &self,
-        request: Request<v1::MultiGetRequest>,
-    ) -> Answer<v1::MultiGetResponse> {
-        let Some(id) = self.state(|state| state.table_ids.pop_front()) else { return unused() };
-        let row = v1::Row { value: id.to_string().into(), ..Default::default() };
-        let entries = vec![v1::GetResponse { row: Some(row) }; request.get_ref().keys.len()];
-        let mut response = Response::new(v1::MultiGetResponse { entries });
-        response.metadata_mut().insert(TABLE_ID_METADATA, id.into());
-        Ok(response)
+    async fn multi_get(&self, _: Request<v1::MultiGetRequest>) -> Answer<v1::MultiGetResponse> {
+        unused()
     }
 
     async fn delete(&self, _: Request<v1::DeleteRequest>) -> Answer<v1::DeleteResponse> {

@@ -27,8 +27,6 @@ pub const IMPORT_PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 pub const SCAN_MESSAGE_BYTES: usize = 1 << 20;
 /// The number of messages that are queued for a slow client.
 pub const STREAM_MESSAGES_WAITING_MAX: usize = 4;
-/// The maximum size of the rows that a multi-get returns. More must be requested in parts.
-pub const MULTI_GET_BYTES_MAX: usize = 64 << 20;
 /// Bytes of unread input that requests may hold while they wait for memory. Beyond this limit a
 /// request gets `busy` instead of waiting.
 pub(crate) const WAITING_BYTES_MAX: usize = 48 << 20;

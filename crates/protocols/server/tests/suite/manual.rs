@@ -83,7 +83,7 @@ fn every_limit_is_the_one_of_the_code() {
         ("atomic batch size", size(all::BATCH_BYTES_MAX)),
         ("transaction size", transaction),
         ("keys per multi-get", grouped(all::MULTI_GET_KEYS_MAX)),
-        ("multi-get response size", size(http::MULTI_GET_BYTES_MAX)),
+        ("multi-get response size", size(all::MULTI_GET_BYTES_MAX)),
         ("default page length of a scan or history", rows_of(all::PAGE_ROWS_DEFAULT)),
         ("maximum page length of a scan or history", rows_of(all::PAGE_ROWS_MAX)),
         ("page size", size(all::PAGE_BYTES_MAX)),

@@ -3,7 +3,7 @@
 use axum::Json;
 use breccia_node::Named;
 use breccia_types::kv::{KvReply, KvWrite};
-use breccia_types::limits::MULTI_GET_KEYS_MAX;
+use breccia_types::limits::{MULTI_GET_BYTES_MAX, MULTI_GET_KEYS_MAX};
 use breccia_types::{RequestError, Table, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,6 @@ use super::problem::Problem;
 use super::rows::{RowBody, content, expiry};
 use crate::http::app::App;
 use crate::http::command::{self, RowCommand};
-use crate::http::limits::MULTI_GET_BYTES_MAX;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
