@@ -7,8 +7,10 @@ import socket
 import struct
 import urllib.request
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import date
 from decimal import Decimal
+from ipaddress import IPv4Address
 from select import select
 from typing import Any
 
@@ -32,6 +34,7 @@ def main() -> None:
             check_writes,
             check_schema_changes,
             check_cancellation,
+            check_activity,
             check_records,
             check_modes,
             check_failover,
@@ -205,6 +208,54 @@ def check_cancellation(cluster: Cluster) -> None:
         assert b"C57014\0" in receive(b"E")
 
 
+def check_activity(cluster: Cluster) -> None:
+    """Sees and interrupts the connections to other nodes, within the user's permissions."""
+    admin = {"user": "admin", "password": cluster.run("token", "admin")}
+    listing = "select usename, state, query from pg_stat_activity where application_name = 'seen'"
+    with (
+        connect(cluster.url(0)) as watcher,
+        connect(cluster.url(1, application_name="seen")) as own,
+        connect(cluster.url(2, application_name="seen", **admin)) as other,
+        ThreadPoolExecutor(1) as pool,
+    ):
+
+        def seen() -> list[tuple[Any, ...]]:
+            return watcher.execute(f"{listing} order by usename = current_user").fetchall()
+
+        other.execute("begin")
+        sleep = "select pg_sleep(600)"
+        sleeping = pool.submit(own.execute, sleep)
+        wait_until("the statement runs", lambda: seen() == [(USER, "active", sleep)])
+        assert other.execute(f"{listing} and usename = %s", [USER]).fetchall() == seen()
+        address = "select client_addr from pg_stat_activity where pid = pg_backend_pid()"
+        assert watcher.execute(address, binary=True).fetchall() == [(IPv4Address("127.0.0.1"),)]
+        cluster.run("grant", USER, "observe")
+        assert seen()[0] == ("admin", "idle in transaction", "<insufficient privilege>")
+
+        cancel, terminate = "select pg_cancel_backend(%s)", "select pg_terminate_backend(%s, 60000)"
+
+        def is_canceled() -> bool:
+            assert column(watcher, cancel, own.info.backend_pid) == [True]
+            return sleeping.done()
+
+        wait_until("the statement is canceled", is_canceled)
+        with failing("57014"):
+            sleeping.result()
+        pid = other.info.backend_pid
+        for signal in (cancel, terminate):
+            with failing("42501"):
+                column(watcher, signal, pid)
+        cluster.run("grant", USER, "operate")
+        assert column(watcher, terminate, pid) == [True]
+        assert seen() == [(USER, "idle", sleep)]
+        assert column(watcher, terminate, pid) == [False]
+        with failing("57P01"):
+            other.execute("commit")
+    cluster.run("revoke", USER, "observe,operate")
+    changes = (cluster.directory / "0/audit/changes.ndjson").read_text()
+    assert f"terminate connection {pid} of admin" in changes, changes
+
+
 def check_records(cluster: Cluster) -> None:
     for node, action in ((0, "sign in"), (1, "read salaries")):
         lines = (cluster.directory / f"{node}/audit/refusals.ndjson").read_text().splitlines()
@@ -243,6 +294,8 @@ def check_failover(cluster: Cluster) -> None:
         assert connection.broken
         # A node rejects new connections while it has no leader. This query waits for the elections.
         assert column(survivor, count) == [4]
+        silent = "select count(*) from pg_stat_activity where backend_type = 'unreachable node'"
+        assert column(survivor, silent) == [1]
     wait_until("another node has a leader", lambda: cluster.accepts_clients(1))
     with connect(url) as connection:
         assert column(connection, count) == [4]

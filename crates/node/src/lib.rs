@@ -118,7 +118,7 @@ pub use base::keys::KeysError;
 pub use base::member_page::MemberPage;
 pub use base::reasons::REASON_HIDDEN;
 #[doc(hidden)]
-pub use cluster::cancellations::Cancellations;
+pub use cluster::connections::LocalConnections;
 pub use cluster::driver::load::{LeaderLoad, LoadAction, LoadReport};
 pub use cluster::driver::preview::{MoveAction, MovePlan, PlanOptions, PlannedMove};
 pub use cluster::founding::FoundingError;

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::view::ClusterView;
 use crate::cluster::alone::Alone;
-use crate::cluster::cancellations::CancelHandler;
+use crate::cluster::connections::LocalConnections;
 use crate::redis::messenger::Messenger;
 use crate::report::certificates::Certificates;
 use crate::report::methods::MethodMonitor;
@@ -44,7 +44,7 @@ pub(crate) struct NodeShared {
     /// Set if the node runs services.
     pub(crate) method_monitor: OnceLock<MethodMonitor>,
     /// Set if the node serves the PostgreSQL protocol.
-    pub(crate) cancel_handler: parking_lot::Mutex<Option<Weak<CancelHandler>>>,
+    pub(crate) connections: parking_lot::Mutex<Option<Weak<dyn LocalConnections>>>,
 }
 
 impl NodeShared {
@@ -80,7 +80,7 @@ impl NodeShared {
             activity: Arc::default(),
             certificates: Certificates::default(),
             method_monitor: OnceLock::new(),
-            cancel_handler: parking_lot::Mutex::default(),
+            connections: parking_lot::Mutex::default(),
         }
     }
 

@@ -1,5 +1,7 @@
 //! The binary form of every type.
 
+use std::net::IpAddr;
+
 use postgres_protocol::types as wire;
 
 use crate::limits::{NAME_BYTES_MAX, check_size};
@@ -88,6 +90,11 @@ fn write_text(text: &str, ty: Type, out: &mut Vec<u8>) -> Result<()> {
             out.push(JSONB_VERSION);
             out.extend_from_slice(text.as_bytes());
         }
+        // The family, the bits of the mask, a flag for `cidr`, and the length.
+        Scalar::Inet if let Ok(address) = text.parse() => match address {
+            IpAddr::V4(address) => out.extend([2, 32, 0, 4].into_iter().chain(address.octets())),
+            IpAddr::V6(address) => out.extend([3, 128, 0, 16].into_iter().chain(address.octets())),
+        },
         Scalar::AclItem | Scalar::Lsn | Scalar::Inet | Scalar::AnyArray => {
             return Err(Error::unsupported(format_args!("binary output of type {ty}")));
         }

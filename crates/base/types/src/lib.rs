@@ -21,6 +21,7 @@ pub mod authority;
 pub mod changes;
 pub mod column;
 pub mod condition;
+pub mod connection;
 #[doc(hidden)]
 pub mod csv;
 pub mod date;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use breccia_activity::slots::SlotPeriod;
 use breccia_tls::{Invitation, Keyring};
 use breccia_transport::{Call, Method, Refusal, Transport, TransportError};
+use breccia_types::connection::Connection;
 use breccia_types::{ClusterId, KeysHeld, LogIndex, Member, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::serving::Control;
 use crate::backup::{BackupRequest, BackupResponse};
+use crate::cluster::connections::ConnectionRequest;
 use crate::cluster::driver::preview::{MovePlan, PlannedChange};
 use crate::cluster::driver::shortages::SpaceShortage;
 use crate::cluster::leaders::LeaderReport;
@@ -154,6 +156,8 @@ pub(crate) enum Ask {
     },
     /// Cancel the statement of the PostgreSQL connection that has this key.
     Cancel { key: u64 },
+    /// List or interrupt PostgreSQL connections.
+    Connections { request: ConnectionRequest },
     /// Report whether the node still coordinates the attempt of a transaction that has this id.
     Attempt { attempt: u64 },
     /// Report the old transactions and long waits in the shards that the node leads.
@@ -251,6 +255,8 @@ pub(crate) enum Answer {
     },
     /// The response to [`Ask::Program`].
     Program { report: ProgramReport },
+    /// The response to [`Ask::Connections`].
+    Connections { connections: Vec<Connection> },
     /// The response to [`Ask::Attempt`].
     Attempt { is_working: bool },
     /// The response to [`Ask::Transactions`].

@@ -3,8 +3,8 @@
 
 pub(crate) mod admission;
 pub(crate) mod alone;
-pub(crate) mod cancellations;
 pub(crate) mod clocks;
+pub(crate) mod connections;
 pub(crate) mod control;
 pub(crate) mod discovery;
 mod disk_monitor;

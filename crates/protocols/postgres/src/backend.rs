@@ -13,6 +13,7 @@ use breccia_postgres_dialect::write::{Host, Isolation, Outcome, Write, WriteOpti
 use breccia_postgres_dialect::{Catalog, Translation, UserTable};
 use breccia_postgres_values::{Error, Result, Type, Value};
 use breccia_resources::memory::Account;
+use breccia_types::connection::{Connections, Signal};
 use bytes::Bytes;
 use futures::future::{BoxFuture, Either, Ready};
 use futures::stream::BoxStream;
@@ -70,6 +71,18 @@ pub trait Database: Send + Sync {
     fn may(&self, _right: Right, _table: &str) -> bool {
         false
     }
+
+    /// Returns whether the client has proved that it is this user.
+    fn is_authenticated(&self) -> bool {
+        false
+    }
+
+    /// Returns the connections to all nodes that the user may see.
+    fn connections(&self) -> BoxFuture<'_, Result<Connections>>;
+
+    /// Checks the user's permissions, and passes a signal to [`Front::signal`](crate::Front::signal)
+    /// on the connection's node. Returns whether the connection exists.
+    fn signal(&self, process_id: i32, signal: Signal) -> BoxFuture<'_, Result<bool>>;
 
     /// Returns the tables that the user may see now: the same `Arc` while nothing has changed.
     /// This is called once for each query, unless its messages arrive separately.

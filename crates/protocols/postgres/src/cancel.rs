@@ -1,4 +1,4 @@
-//! The keys with which clients cancel statements, through any node.
+//! The connections of a node, as other clients see and interrupt them.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Context;
 
+use breccia_types::connection::{Connection, Signal};
 use futures::task::AtomicWaker;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 /// A process id is positive. It combines one of this many node tags with a connection's number.
 const NODE_TAGS: u64 = 1 << 10;
@@ -36,18 +37,29 @@ fn node_tag(node_id: u64) -> i32 {
 
 /// The connections of a node, by process id.
 #[derive(Default, Clone)]
-pub(crate) struct CancelRegistry(Arc<Mutex<HashMap<i32, Arc<Signal>>>>);
+pub(crate) struct CancelRegistry(Arc<Mutex<HashMap<i32, Arc<Registered>>>>);
 
-struct Signal {
+struct Registered {
     key: CancelKey,
     is_raised: AtomicBool,
+    is_terminated: AtomicBool,
     waker: AtomicWaker,
+    /// `None` until the client has signed in.
+    status: Mutex<Option<Connection>>,
+}
+
+impl Registered {
+    fn raise(&self, signal: Signal) {
+        let flag = if signal == Signal::Cancel { &self.is_raised } else { &self.is_terminated };
+        flag.store(true, Ordering::Release);
+        self.waker.wake();
+    }
 }
 
 /// Receives the cancellations of one connection until it is dropped.
 pub(crate) struct CancelListener {
     registry: CancelRegistry,
-    signal: Arc<Signal>,
+    signal: Arc<Registered>,
 }
 
 impl CancelRegistry {
@@ -56,10 +68,12 @@ impl CancelRegistry {
             let number = rand::random_range(1..1 << CONNECTION_BITS);
             let process_id = (node_tag(node_id) << CONNECTION_BITS) | number;
             if let Entry::Vacant(entry) = self.0.lock().entry(process_id) {
-                let signal = entry.insert(Arc::new(Signal {
+                let signal = entry.insert(Arc::new(Registered {
                     key: CancelKey { process_id, secret: rand::random() },
                     is_raised: AtomicBool::new(false),
+                    is_terminated: AtomicBool::new(false),
                     waker: AtomicWaker::new(),
+                    status: Mutex::default(),
                 }));
                 return CancelListener { registry: self.clone(), signal: Arc::clone(signal) };
             }
@@ -71,9 +85,23 @@ impl CancelRegistry {
         let Some(signal) = signals.get(&key.process_id).filter(|signal| signal.key == key) else {
             return false;
         };
-        signal.is_raised.store(true, Ordering::Release);
-        signal.waker.wake();
+        signal.raise(Signal::Cancel);
         true
+    }
+
+    pub(crate) fn signal(&self, process_id: i32, signal: Signal) {
+        if let Some(registered) = self.0.lock().get(&process_id) {
+            registered.raise(signal);
+        }
+    }
+
+    pub(crate) fn list(&self, process_id: Option<i32>) -> Vec<Connection> {
+        let status = |registered: &Arc<Registered>| registered.status.lock().clone();
+        let all = self.0.lock();
+        match process_id {
+            Some(process_id) => all.get(&process_id).and_then(status).into_iter().collect(),
+            None => all.values().filter_map(status).collect(),
+        }
     }
 }
 
@@ -85,6 +113,14 @@ impl CancelListener {
     /// Returns whether a cancellation has arrived since the last call.
     pub(crate) fn take(&self) -> bool {
         self.signal.is_raised.swap(false, Ordering::Acquire)
+    }
+
+    pub(crate) fn is_terminated(&self) -> bool {
+        self.signal.is_terminated.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn status(&self) -> MutexGuard<'_, Option<Connection>> {
+        self.signal.status.lock()
     }
 
     /// Arranges for the next cancellation to wake the task.

@@ -8,10 +8,12 @@ mod portals;
 mod commands;
 mod cursors;
 mod queries;
+mod status;
 mod transactions;
 mod writes;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +76,8 @@ impl<'a> Connection<'a> {
     }
 
     /// Serves requests until the client disconnects or a fatal error occurs.
-    pub(crate) async fn run(&mut self) -> Result<()> {
+    pub(crate) async fn run(&mut self, peer: SocketAddr) -> Result<()> {
+        self.publish_start(peer);
         let result = self.serve().await.map_err(|error| self.with_commits(error));
         result.and(self.roll_back())
     }
@@ -179,6 +182,7 @@ impl<'a> Connection<'a> {
             Some(Block::Failed) => TransactionStatus::Error,
             Some(_) => TransactionStatus::Transaction,
         };
+        self.publish_idle();
         self.socket.responses.push(&ReadyForQuery::new(status))?;
         self.socket.flush().await?;
         let values = self.settings.values();
@@ -201,6 +205,7 @@ impl<'a> Connection<'a> {
             self.socket.responses.push(&ParameterStatus::new(name.to_owned(), value.to_owned()))?;
         }
         self.reported = Some(Arc::clone(values));
+        self.publish_settings();
         Ok(())
     }
 

@@ -210,6 +210,7 @@ impl Execution<'_> {
             settings: Mutex::new(self.session.settings.lock().clone()),
             statements: Arc::clone(&self.session.statements),
             cursors: self.session.cursors.clone(),
+            connections: Arc::clone(&self.session.connections),
             waiter: None,
         };
         let running = self.workers.run(self.account.clone(), move |waiter| {

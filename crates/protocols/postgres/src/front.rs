@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use breccia_resources::memory::{Account, MemoryPool};
+use breccia_types::connection::{self, Signal};
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
@@ -69,7 +70,7 @@ impl Front {
             let mut socket = Socket::new(stream, &account, shared.metrics.clone(), interrupts);
             let _open = shared.metrics.on_connect();
             let result = match startup::admit(&shared, &mut socket, peer).await {
-                Ok(Some(client)) => Connection::new(&shared, &mut socket, client).run().await,
+                Ok(Some(client)) => Connection::new(&shared, &mut socket, client).run(peer).await,
                 Ok(None) => Ok(()),
                 Err(error) => Err(error),
             };
@@ -84,6 +85,17 @@ impl Front {
     /// whether there is such a connection.
     pub fn cancel(&self, key: CancelKey) -> bool {
         self.0.cancels.cancel(key)
+    }
+
+    /// Returns the connections to this node, or the one with a process id.
+    #[must_use]
+    pub fn connections(&self, process_id: Option<i32>) -> Vec<connection::Connection> {
+        self.0.cancels.list(process_id)
+    }
+
+    /// Interrupts a connection to this node, if it exists.
+    pub fn signal(&self, process_id: i32, signal: Signal) {
+        self.0.cancels.signal(process_id, signal);
     }
 
     /// The counters of all connections.

@@ -1,4 +1,4 @@
-//! The events that end a connection's waits: timeouts, cancellation and the node's shutdown.
+//! The events that end a connection's waits: timeouts, signals and the node's shutdown.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -71,6 +71,9 @@ impl Interrupts {
             if self.activity == Activity::Idle || has_passed(self.stop_deadline) {
                 return Err(terminating(SqlState::ADMIN_SHUTDOWN, "the node's shutdown"));
             }
+        }
+        if self.cancels.is_terminated() {
+            return Err(terminating(SqlState::ADMIN_SHUTDOWN, "administrator command"));
         }
         if has_passed(self.transaction_deadline) {
             return Err(terminating(SqlState::TRANSACTION_TIMEOUT, "transaction timeout"));

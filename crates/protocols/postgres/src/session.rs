@@ -1,13 +1,14 @@
 //! The view of its connection that a statement has while it is analyzed or evaluated.
 
 use std::cell::Cell;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use breccia_postgres_dialect::catalog::{CursorEntry, PreparedEntry, Right, SettingEntry};
 use breccia_postgres_dialect::{Budget, Session};
 use breccia_postgres_values::{Error, Result, SqlState, meter};
 use breccia_resources::memory::Reservation;
+use breccia_types::connection::{Connections, Signal};
 use parking_lot::Mutex;
 
 use crate::portal::Cursor;
@@ -27,6 +28,8 @@ pub(crate) struct SessionView {
     pub(crate) settings: Mutex<Settings>,
     pub(crate) statements: Arc<Statements>,
     pub(crate) cursors: Vec<Arc<Cursor>>,
+    /// The connections that the statement has seen.
+    pub(crate) connections: Arc<OnceLock<Arc<Connections>>>,
     /// `None` on the connection's own task, which must not block.
     pub(crate) waiter: Option<Waiter>,
 }
@@ -36,6 +39,13 @@ pub(crate) struct SessionBudget<'a> {
     waiter: Option<&'a Waiter>,
     memory: Reservation,
     used_bytes: Cell<usize>,
+}
+
+impl SessionView {
+    fn waiter(&self, feature: &str) -> Result<&Waiter> {
+        let unsupported = || Error::unsupported(format_args!("{feature} in this position"));
+        self.waiter.as_ref().ok_or_else(unsupported)
+    }
 }
 
 impl Session for SessionView {
@@ -81,8 +91,7 @@ impl Session for SessionView {
     }
 
     fn sleep(&self, duration: Duration) -> Result<()> {
-        let waiter =
-            self.waiter.as_ref().ok_or_else(|| Error::unsupported("pg_sleep in this position"))?;
+        let waiter = self.waiter("pg_sleep")?;
         // The block delays creating the timer until the connection's runtime is current.
         waiter.block_on(async { tokio::time::sleep(duration).await })
     }
@@ -93,6 +102,20 @@ impl Session for SessionView {
 
     fn export_snapshot(&self) -> Option<String> {
         self.client.database.export_snapshot()
+    }
+
+    fn connections(&self) -> Result<Arc<Connections>> {
+        if let Some(seen) = self.connections.get() {
+            return Ok(Arc::clone(seen));
+        }
+        let listed =
+            self.waiter("pg_stat_activity")?.block_on(self.client.database.connections())??;
+        Ok(Arc::clone(self.connections.get_or_init(|| Arc::new(listed))))
+    }
+
+    fn signal(&self, process_id: i32, signal: Signal) -> Result<bool> {
+        let waiter = self.waiter("signaling a connection")?;
+        waiter.block_on(self.client.database.signal(process_id, signal))?
     }
 
     fn prepared_statements(&self) -> Vec<PreparedEntry> {

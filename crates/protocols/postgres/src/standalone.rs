@@ -229,6 +229,7 @@ fn session(database: Arc<dyn Database>, account: &Account) -> Result<SessionView
         settings: Mutex::new(settings),
         statements: Arc::default(),
         cursors: Vec::new(),
+        connections: Arc::default(),
         waiter: None,
     })
 }

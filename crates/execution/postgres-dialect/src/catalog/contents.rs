@@ -1,5 +1,6 @@
 //! Selects the function that fills each system table. Tables without one are empty.
 
+mod activity;
 mod built_in;
 mod connection;
 mod information;
@@ -23,6 +24,8 @@ enum Filler {
     Fixed(fn(&Scope<'_>, &mut Builder<'_>)),
     /// Rows that depend on the connection, and are never cached.
     Connection(fn(&Scope<'_>, &mut Builder<'_>)),
+    /// The connections to all nodes.
+    Activity,
 }
 
 fn filler(table: &SystemTable) -> Option<Filler> {
@@ -56,7 +59,8 @@ fn filler(table: &SystemTable) -> Option<Filler> {
         "pg_settings" => Connection(connection::settings),
         "pg_prepared_statements" => Connection(connection::prepared_statements),
         "pg_cursors" => Connection(connection::cursors),
-        "pg_stat_activity" | "enabled_roles" => Connection(connection::activity),
+        "pg_stat_activity" => Filler::Activity,
+        "enabled_roles" => Connection(connection::enabled_roles),
         "pg_timezone_names" => Connection(connection::time_zones),
         "tables" | "views" => Relations(information::table, &["table_name"]),
         "columns" | "column_udt_usage" => Relations(information::columns, &["table_name"]),
@@ -120,7 +124,7 @@ fn load(
     only: Option<Relation<'_>>,
 ) -> Result<Arc<Rows>> {
     let build = || build(scope, table, filler, only);
-    if matches!(filler, Filler::Connection(_)) {
+    if matches!(filler, Filler::Connection(_) | Filler::Activity) {
         return build().map(Arc::new);
     }
     let names_database = table.schema == Schema::Information;
@@ -143,6 +147,7 @@ fn build(
     let mut rows = Builder::new(table);
     match (filler, only) {
         (Filler::Fixed(fill) | Filler::Connection(fill), _) => fill(scope, &mut rows),
+        (Filler::Activity, _) => activity::fill(scope, &mut rows)?,
         (Filler::Relations(..), Some(relation)) if relation.oid() == super::oids::INVALID => {}
         (Filler::Relations(describe, _), Some(relation)) => describe(scope, relation, &mut rows),
         (Filler::Relations(describe, _), None) => {

@@ -1,9 +1,11 @@
 //! The state of a connection that queries can read or change.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_postgres_values::{Result, Timestamp, Type};
 pub use breccia_types::Right;
+use breccia_types::connection::{Connections, Signal};
 
 /// The connection on which a statement runs.
 pub trait Session: Send + Sync {
@@ -50,6 +52,22 @@ pub trait Session: Send + Sync {
     /// Exports the snapshot of the transaction, if it has one, and returns its identifier.
     fn export_snapshot(&self) -> Option<String> {
         None
+    }
+
+    /// Returns the connections that the user may see. They do not change during a statement.
+    ///
+    /// # Errors
+    /// The statement was canceled, or the user has been signed out.
+    fn connections(&self) -> Result<Arc<Connections>> {
+        Ok(Arc::default())
+    }
+
+    /// Interrupts a connection to any node, and returns whether it exists.
+    ///
+    /// # Errors
+    /// The user may not do that, or the connection's node does not respond.
+    fn signal(&self, _process_id: i32, _signal: Signal) -> Result<bool> {
+        Ok(false)
     }
 
     /// Returns the named prepared statements.

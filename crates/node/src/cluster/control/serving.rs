@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, FutureExt};
 use super::{Answer, Ask, Change, LedShard, MembersSeen, StorageReport, decode_request, encode};
 use crate::access::key_exchange::KeyIssuer;
 use crate::cluster::admission::Admission;
-use crate::cluster::cancellations::Cancellations;
+use crate::cluster::connections::ConnectionRequest;
 use crate::cluster::driver::preview::{LatestLook, PlannedChange};
 use crate::cluster::driver::splits::DeclinedSplits;
 use crate::cluster::leaders::LeaderReport;
@@ -142,6 +142,7 @@ impl Control {
             }
             Ask::Lease { request } => self.serve_lease(request).await,
             Ask::Cancel { key } => self.cancel(key),
+            Ask::Connections { request } => self.serve_connections(request),
             Ask::Attempt { attempt } => self.report_attempt(attempt),
             Ask::Transactions => self.report_transactions(),
             Ask::Plan { change } => self.report_plan(&change),
@@ -174,10 +175,16 @@ impl Control {
     }
 
     fn cancel(&self, key: u64) -> Answer {
-        if let Some(node) = self.reporter.node() {
-            Cancellations::deliver(&node, key);
+        if let Some(local) = self.reporter.node().and_then(|node| node.local_connections()) {
+            local.cancel(key);
         }
         Answer::Done
+    }
+
+    fn serve_connections(&self, request: ConnectionRequest) -> Answer {
+        let local = self.reporter.node().and_then(|node| node.local_connections());
+        let connections = local.map(|local| request.serve(local.as_ref())).unwrap_or_default();
+        Answer::Connections { connections }
     }
 
     fn report_attempt(&self, attempt: u64) -> Answer {

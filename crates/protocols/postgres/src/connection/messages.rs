@@ -61,6 +61,7 @@ impl Connection<'_> {
     }
 
     async fn on_query(&mut self, text: String) -> Result<()> {
+        self.publish_statement(&text);
         self.remove_statement("");
         self.portals.remove("");
         self.start_bound_portals(None).await?;
@@ -85,6 +86,7 @@ impl Connection<'_> {
             if index > 0 || !parsed.is_over() {
                 self.start_work()?;
                 self.enter_implicit_block();
+                self.publish_settings();
             }
             let prepared =
                 Box::pin(self.prepare(&script, index, Some(statement), Vec::new())).await?;
@@ -132,6 +134,7 @@ impl Connection<'_> {
     }
 
     async fn on_parse(&mut self, message: Parse) -> Result<()> {
+        self.publish_statement(&message.text);
         let name = message.name;
         if name.is_empty() {
             self.remove_statement("");
@@ -173,6 +176,7 @@ impl Connection<'_> {
     async fn on_bind(&mut self, message: Bind) -> Result<()> {
         let statement_name = message.statement;
         let prepared = Arc::clone(self.statement(&statement_name)?);
+        self.publish_statement(&prepared.script.text);
         let count = message.parameters.len();
         if count != prepared.parameter_types.len() {
             return Err(violation(format!(
@@ -265,13 +269,16 @@ impl Connection<'_> {
         self.start_bound_portals(Some(&name)).await?;
         let mut portal =
             self.portals.remove(&name).ok_or_else(|| unknown_portal("portal", &name))?;
+        self.publish_statement(&portal.prepared.script.text);
         let limit = u64::try_from(rows_max).ok().filter(|&limit| limit > 0);
         let may_write = portal.prepared.write.is_some()
-            || matches!(portal.prepared.command, Some(Command::Define(_) | Command::CopyFrom(_)));
+            || matches!(portal.prepared.command, Some(Command::Define(_)));
         if may_write && !self.socket.has_input() && self.transaction().block == Block::Single {
             Box::pin(self.socket.look_ahead()).await?;
         }
-        self.transaction().is_at_last_statement = self.socket.is_sync_next();
+        // A `copy` ignores any Sync before the end of its data.
+        let is_copy = matches!(portal.prepared.command, Some(Command::CopyFrom(_)));
+        self.transaction().is_at_last_statement = !is_copy && self.socket.is_sync_next();
         let outcome = self.run_portal(&mut portal, limit).await;
         // A portal that has ended its transaction ends with it.
         if self.transaction.is_some() {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use breccia_postgres::limits::STOP_GRACE;
+use breccia_types::connection::{ConnectionState, Signal};
 use tokio::time::Instant;
 
 use crate::client::{Server, until};
@@ -26,6 +27,33 @@ async fn only_the_right_key_cancels_and_only_a_running_statement() {
     server.open().start(CANCEL_REQUEST, &client.cancel_key).await;
     assert!(client.receive(1).await.ends_with("E(57014) Z(I)"));
     server.wait_for_queries(0).await;
+}
+
+#[tokio::test]
+async fn a_terminated_connection_ends_in_any_state_and_commits_nothing() {
+    let server = Server::new();
+    for (messages, state) in [
+        ("Q select 1", ConnectionState::Idle),
+        ("Q begin; delete from stock where id = 1", ConnectionState::InTransaction),
+        ("Q begin; table none", ConnectionState::InFailedTransaction),
+        ("Q table stuck", ConnectionState::Active),
+        ("Q select pg_sleep(1000)", ConnectionState::Active),
+        ("Q copy stock from stdin", ConnectionState::Active),
+    ] {
+        let mut client = server.connect().await;
+        client.send(messages).await;
+        let only = || server.front.connections(None).pop().expect("a connection");
+        until(|| (only().state, only().statement.as_deref()) == (state, messages.get(2..))).await;
+        assert_eq!(only().transaction_started_at.is_none(), state == ConnectionState::Idle);
+        server.front.signal(only().process_id, Signal::Terminate);
+        let mut last = String::new();
+        while let Some(response) = client.next().await {
+            last = response;
+        }
+        assert!(last.ends_with("(57P01)"), "{messages}: {last}");
+        client.task.await.unwrap();
+        assert_eq!((server.front.connections(None), server.node.state().commits), (Vec::new(), 0));
+    }
 }
 
 #[tokio::test]

@@ -16,6 +16,7 @@ use breccia_postgres_dialect::{Catalog, TableColumn, Translation, UserTable};
 use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value, text};
 use breccia_resources::memory::Account;
 use breccia_schema::{Column, ColumnId, Key, Schema, Unique};
+use breccia_types::connection::{Connections, Signal};
 use futures::future::{BoxFuture, ready};
 use futures::stream::{self, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
@@ -137,6 +138,14 @@ impl Backend for MockNode {
 }
 
 impl Database for MockNode {
+    fn connections(&self) -> BoxFuture<'_, Result<Connections>> {
+        Box::pin(ready(Ok(Connections::default())))
+    }
+
+    fn signal(&self, _: i32, _: Signal) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(ready(Ok(false)))
+    }
+
     fn user(&self) -> &str {
         "postgres"
     }
@@ -202,6 +211,9 @@ impl Database for MockNode {
                     chunk = data.next() => chunk,
                     () = request.cancel.cancelled() => return Err(canceled()),
                 } {
+                    if chunk.contains(&b'!') {
+                        return Err(Error::new(SqlState::BAD_COPY_FILE_FORMAT, "a bad row"));
+                    }
                     written.count += chunk.len() as u64;
                 }
             } else {

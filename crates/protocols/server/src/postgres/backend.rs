@@ -1,12 +1,13 @@
-//! Signs PostgreSQL clients in, and passes their cancellations between nodes.
+//! Signs PostgreSQL clients in, and lets other nodes list and interrupt them.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_node::{Cancellations, Credentials, Identity, Node};
+use breccia_node::{Credentials, Identity, LocalConnections, Node};
 use breccia_postgres::{Backend, CancelKey, Database, Front, Login};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_sql::Sql;
+use breccia_types::connection::{Connection, Signal};
 use breccia_types::{AccessMode, RequestError};
 use futures::future::BoxFuture;
 use tokio::time::timeout;
@@ -22,24 +23,12 @@ pub(super) struct NodeBackend {
     node: Node,
     sql: Sql,
     catalogs: Arc<Catalogs>,
-    /// Weak, because the registration holds the front end, which holds this backend.
-    cancellations: OnceLock<Weak<Cancellations>>,
 }
 
 impl NodeBackend {
     pub(super) fn new(node: Node, sql: Sql) -> Self {
         let catalogs = Arc::new(Catalogs::new(node.clone()));
-        Self { node, sql, catalogs, cancellations: OnceLock::new() }
-    }
-
-    /// Sends cancellations to other nodes, and passes theirs to `front`, until the result is dropped.
-    pub(super) fn exchange_cancellations(&self, front: Front) -> Arc<Cancellations> {
-        let handler = Arc::new(move |key: u64| {
-            let _is_known = front.cancel(unpack(key));
-        });
-        let cancellations = Arc::new(Cancellations::listen(self.node.clone(), handler));
-        self.cancellations.get_or_init(|| Arc::downgrade(&cancellations));
-        cancellations
+        Self { node, sql, catalogs }
     }
 
     /// A client sends a password only when asked, and fails if it has none. Unless all clients must
@@ -97,15 +86,29 @@ impl Backend for NodeBackend {
 
     fn forward_cancel(&self, key: CancelKey) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let Some(cancellations) = self.cancellations.get().and_then(Weak::upgrade) else {
-                return;
-            };
             for member in self.node.members() {
                 if member.node != self.node.id() && key.names_node(member.node.get()) {
-                    cancellations.forward(member.node, pack(key)).await;
+                    self.node.cluster().forward_cancel(member.node, pack(key)).await;
                 }
             }
         })
+    }
+}
+
+/// The connections of a front end, as its node reaches them.
+pub(super) struct FrontConnections(pub(super) Front);
+
+impl LocalConnections for FrontConnections {
+    fn cancel(&self, key: u64) {
+        self.0.cancel(unpack(key));
+    }
+
+    fn list(&self, process_id: Option<i32>) -> Vec<Connection> {
+        self.0.connections(process_id)
+    }
+
+    fn signal(&self, process_id: i32, signal: Signal) {
+        self.0.signal(process_id, signal);
     }
 }
 

@@ -8,8 +8,8 @@ use breccia_activity::{Source, Subject, trace};
 use breccia_node::passes::PassRequest;
 use breccia_node::{Consistency, Node, StatementId};
 use breccia_postgres::{
-    CatalogFuture, Change, Database, Login, QueryEvent, QueryMode, QueryOptions, Results,
-    StatementRecord, WriteRequest,
+    CancelKey, CatalogFuture, Change, Database, Login, QueryEvent, QueryMode, QueryOptions,
+    Results, StatementRecord, WriteRequest,
 };
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::reading::Reader;
@@ -20,6 +20,7 @@ use breccia_resources::memory::Account;
 use breccia_sql::postgres::{Event, Mode, error_of};
 use breccia_sql::{Asked, Report, Sql};
 use breccia_statements::{Request, Statements, Transaction, open_reader};
+use breccia_types::connection::{Connections, Signal};
 use breccia_types::reduce::{Gaps, Misfits};
 use breccia_types::{RequestError, RequestId, Right, User};
 use futures::future::{BoxFuture, Either, TryFutureExt, ready};
@@ -191,6 +192,27 @@ impl Database for NodeDatabase {
 
     fn may(&self, right: Right, table: &str) -> bool {
         self.node.access().check_right_on(right, table).is_ok()
+    }
+
+    fn is_authenticated(&self) -> bool {
+        self.node.identity().user() == Some(&self.user)
+    }
+
+    fn connections(&self) -> BoxFuture<'_, Result<Connections>> {
+        Box::pin(self.node.cluster().connections().map_err(|error| error_of(error.into())))
+    }
+
+    fn signal(&self, process_id: i32, signal: Signal) -> BoxFuture<'_, Result<bool>> {
+        let key = CancelKey { process_id, secret: 0 };
+        let members = self.node.members().into_iter().map(|member| member.node);
+        let nodes = members.filter(|node| key.names_node(node.get())).collect();
+        let signaling = self.node.cluster().signal_connection(nodes, process_id, signal);
+        Box::pin(signaling.map_err(|error| match error {
+            RequestError::InvalidArgument { reason, .. } => {
+                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, reason)
+            }
+            error => error_of(error.into()),
+        }))
     }
 
     fn catalog(&self, options: QueryOptions) -> CatalogFuture<'_> {

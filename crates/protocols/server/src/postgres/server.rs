@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use breccia_activity::trace;
-use breccia_node::{Cancellations, Node};
+use breccia_node::{LocalConnections, Node};
 use breccia_postgres::{Front, TOO_MANY_CONNECTIONS};
 use breccia_sql::Sql;
 use breccia_types::limits::SHUTDOWN_GRACE;
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::backend::NodeBackend;
+use super::backend::{FrontConnections, NodeBackend};
 use crate::http;
 use crate::sockets::{Accepted, Port};
 use crate::stream::{PostgresStream, Tls};
@@ -26,7 +26,8 @@ pub struct Server {
     port: Port,
     address: SocketAddr,
     tls: Arc<Tls>,
-    cancellations: Arc<Cancellations>,
+    /// The node reaches the connections for as long as this exists.
+    offered: Arc<dyn LocalConnections>,
 }
 
 impl Server {
@@ -40,11 +41,13 @@ impl Server {
         let address = listener.local_addr()?;
         let sql = Sql::new(node.clone(), http.extensions.functions(node.clone()), http.sql);
         let backend = Arc::new(NodeBackend::new(node.clone(), sql.clone()));
-        let front = Front::new(backend.clone(), node.request_memory().clone());
+        let front = Front::new(backend, node.request_memory().clone());
         http.extensions.sql = Some(sql);
         http.collectors.push(Box::new(front.metrics().clone()));
+        let offered: Arc<dyn LocalConnections> = Arc::new(FrontConnections(front.clone()));
+        node.cluster().offer_connections(&offered);
         Ok(Self {
-            cancellations: backend.exchange_cancellations(front.clone()),
+            offered,
             front,
             port: Port::new(listener, http.connections_max, TOO_MANY_CONNECTIONS),
             address,
@@ -61,7 +64,7 @@ impl Server {
     /// Serves until the token is canceled. The server then stops accepting connections, and closes
     /// each connection when its transaction has ended, or after `SHUTDOWN_GRACE` at the latest.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        let Self { front, mut port, address, tls, cancellations } = self;
+        let Self { front, mut port, address, tls, offered } = self;
         Box::pin(async move {
             tracing::info!(%address, "serving the PostgreSQL protocol");
             let mut connections = JoinSet::new();
@@ -83,7 +86,7 @@ impl Server {
             if timeout(SHUTDOWN_GRACE, ended).await.is_err() {
                 tracing::warn!("connections were still open at the end of the grace period");
             }
-            drop(cancellations);
+            drop(offered);
         })
     }
 }

@@ -59,15 +59,8 @@ pub(super) fn cursors(scope: &Scope<'_>, rows: &mut Builder<'_>) {
     }
 }
 
-/// Lists only the connection that asks.
-pub(super) fn activity(scope: &Scope<'_>, rows: &mut Builder<'_>) {
-    let user = Role::current(scope.session);
-    rows.row().set("datid", oids::DATABASE).set("datname", scope.session.database());
-    rows.set("usesysid", user.oid).set_all(&["usename", "role_name"], user.name);
-    rows.set("pid", scope.session.process_id()).set("backend_type", "client backend");
-    rows.set("application_name", scope.session.setting("application_name"));
-    rows.set("xact_start", scope.context.transaction_time).set("state", "active");
-    rows.set_all(&["query_start", "state_change"], scope.context.statement_time);
+pub(super) fn enabled_roles(scope: &Scope<'_>, rows: &mut Builder<'_>) {
+    rows.row().set("role_name", scope.session.user());
 }
 
 pub(super) fn time_zones(scope: &Scope<'_>, rows: &mut Builder<'_>) {

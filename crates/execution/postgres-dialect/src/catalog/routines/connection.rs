@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use breccia_postgres_values::{Call, Error, Pattern as P, Result, SqlState, Type, Value};
+use breccia_types::connection::Signal;
 
 use super::{Function, NO_ARGUMENTS, flag, function};
 use crate::catalog::rows::array;
@@ -13,6 +14,8 @@ const VERSION: &str = concat!("PostgreSQL 18.0 (Breccia ", env!("CARGO_PKG_VERSI
 
 /// Longer sleeps are shortened to a year, so that a deadline cannot overflow.
 const SLEEP_SECONDS_MAX: f64 = 365.0 * 86_400.0;
+
+const TERMINATION_POLL: Duration = Duration::from_millis(100);
 
 pub(super) const FUNCTIONS: &[Function] = &[
     function("version", NO_ARGUMENTS, P::TEXT, |_, _| Ok(VERSION.into())),
@@ -38,6 +41,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
         .accepting_nulls()
         .volatile(),
     function("pg_export_snapshot", NO_ARGUMENTS, P::TEXT, export_snapshot).volatile(),
+    function("pg_cancel_backend", &[&[P::INT4]], P::BOOL, |scope, call| {
+        Ok(scope.session.signal(process_id(call)?, Signal::Cancel)?.into())
+    })
+    .volatile(),
+    function("pg_terminate_backend", &[&[P::INT4], &[P::INT4, P::INT8]], P::BOOL, terminate)
+        .volatile(),
     function("pg_sleep", &[&[P::FLOAT8]], P::VOID, sleep).volatile(),
 ];
 
@@ -79,6 +88,32 @@ fn export_snapshot(scope: &Scope<'_>, _: &Call<'_>) -> Result<Value> {
             .with_hint("Run BEGIN ISOLATION LEVEL REPEATABLE READ first.")
     })?;
     Ok(identifier.into())
+}
+
+fn process_id(call: &Call<'_>) -> Result<i32> {
+    call.value(0)?.int()?.try_into().map_err(Error::internal)
+}
+
+/// With a timeout in milliseconds, returns whether the connection has ended within it.
+fn terminate(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
+    let process_id = process_id(call)?;
+    let millis = u64::try_from(call.values.get(1).map_or(Ok(0), Value::int)?).map_err(|_| {
+        Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "\"timeout\" must not be negative")
+    })?;
+    let exists = || scope.session.signal(process_id, Signal::Terminate);
+    let existed = exists()?;
+    if !existed || millis == 0 {
+        return Ok(existed.into());
+    }
+    let mut left = Duration::from_millis(millis);
+    while !left.is_zero() {
+        scope.session.sleep(left.min(TERMINATION_POLL))?;
+        left = left.saturating_sub(TERMINATION_POLL);
+        if !exists()? {
+            return Ok(true.into());
+        }
+    }
+    Ok(false.into())
 }
 
 fn sleep(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {

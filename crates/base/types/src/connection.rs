@@ -1,0 +1,69 @@
+//! What a client of the PostgreSQL port is doing, as `pg_stat_activity` shows it.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{NodeId, Timestamp};
+
+/// A connection whose client has signed in.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Connection {
+    /// The value of `pg_backend_pid()`.
+    pub process_id: i32,
+    /// The name that the client has given.
+    pub user: String,
+    /// Whether the client has proved that name. Only then does the connection belong to the user.
+    pub is_authenticated: bool,
+    /// The name by which the client opened the database.
+    pub database: String,
+    /// The setting `application_name`.
+    pub application: String,
+    /// The client's address.
+    pub client: SocketAddr,
+    /// When the client signed in.
+    pub started_at: Timestamp,
+    /// What the connection is doing.
+    pub state: ConnectionState,
+    /// When it began to do that.
+    pub state_changed_at: Timestamp,
+    /// The start of the open transaction.
+    pub transaction_started_at: Option<Timestamp>,
+    /// The start of the current or latest statement.
+    pub statement_started_at: Option<Timestamp>,
+    /// The beginning of that statement's text, or `None` if the caller may not see it.
+    pub statement: Option<String>,
+}
+
+/// What a connection is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ConnectionState {
+    /// It runs a statement, or waits for the rest of a pipeline.
+    Active,
+    /// It waits for a statement, without a transaction.
+    Idle,
+    /// It waits for the next statement of a transaction.
+    InTransaction,
+    /// It waits for the rollback of a failed transaction.
+    InFailedTransaction,
+}
+
+/// The connections to a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Connections {
+    /// The connections to the nodes that have responded.
+    pub open: Vec<Connection>,
+    /// The other nodes.
+    pub unreachable: Vec<NodeId>,
+}
+
+/// A request to interrupt a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Signal {
+    /// Cancels its current statement.
+    Cancel,
+    /// Rolls back its transaction, and closes it.
+    Terminate,
+}

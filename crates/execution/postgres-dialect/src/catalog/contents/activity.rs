@@ -1,0 +1,48 @@
+//! The rows of `pg_stat_activity`.
+
+use breccia_postgres_values::{Result, Timestamp};
+use breccia_types::connection::{Connection, ConnectionState};
+
+use crate::catalog::role::Role;
+use crate::catalog::rows::Builder;
+use crate::catalog::{Scope, oids};
+
+pub(super) fn fill(scope: &Scope<'_>, rows: &mut Builder<'_>) -> Result<()> {
+    let connections = scope.session.connections()?;
+    for connection in &connections.open {
+        describe(scope, connection, rows);
+        rows.check_size(usize::MAX)?;
+    }
+    // An error would make the view useless just when a node has failed.
+    for node in &connections.unreachable {
+        rows.row().set("backend_type", "unreachable node");
+        rows.set("application_name", node.to_string());
+    }
+    Ok(())
+}
+
+fn describe(scope: &Scope<'_>, connection: &Connection, rows: &mut Builder<'_>) {
+    let time = |at: Option<breccia_types::Timestamp>| Timestamp::from_unix(at?.as_micros()).ok();
+    let role = Role::named(scope.session, &connection.user);
+    rows.row().set("datid", oids::DATABASE).set("datname", connection.database.as_str());
+    rows.set("pid", connection.process_id).set("backend_type", "client backend");
+    rows.set("usesysid", role.map(|role| role.oid)).set("usename", connection.user.as_str());
+    rows.set("application_name", connection.application.as_str());
+    rows.set("client_addr", connection.client.ip().to_canonical().to_string());
+    rows.set("client_port", i32::from(connection.client.port()));
+    rows.set("backend_start", time(Some(connection.started_at)));
+    rows.set("xact_start", time(connection.transaction_started_at));
+    rows.set("query_start", time(connection.statement_started_at));
+    rows.set("state_change", time(Some(connection.state_changed_at)));
+    rows.set("query", connection.statement.as_deref().unwrap_or("<insufficient privilege>"));
+    let state = match connection.state {
+        ConnectionState::Active => "active",
+        ConnectionState::Idle => "idle",
+        ConnectionState::InTransaction => "idle in transaction",
+        ConnectionState::InFailedTransaction => "idle in transaction (aborted)",
+    };
+    rows.set("state", state);
+    if connection.state != ConnectionState::Active {
+        rows.set("wait_event_type", "Client").set("wait_event", "ClientRead");
+    }
+}
