@@ -6,6 +6,7 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use breccia_postgres_dialect::statement::{Command, CopyFormat, CopyFrom, CopyTarget};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
@@ -14,6 +15,7 @@ use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use pgwire::messages::copy::CopyInResponse;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::Connection;
@@ -29,6 +31,8 @@ use crate::transaction::Block;
 
 /// The data of a `copy` is passed on in chunks of about this size.
 const CHUNK_BYTES: usize = 128 << 10;
+/// How long a chunk waits for more data, and thus a bad row for its error.
+const CHUNK_DELAY: Duration = Duration::from_millis(20);
 /// Notices are discarded while a client leaves this many bytes unread.
 const UNREAD_BYTES_MAX: usize = 1 << 20;
 
@@ -221,18 +225,32 @@ impl Connection<'_> {
         let count = i16::try_from(codes.len()).map_err(Error::internal)?;
         self.socket.responses.push(&CopyInResponse::new(is_binary.into(), count, codes))?;
         let mut chunk = Vec::new();
+        let mut due = Instant::now();
         loop {
-            let frame = self.socket.receive(Phase::Copy).await?;
-            let frame = frame.ok_or_else(|| failure("the client has disconnected"))?;
-            let data = frame.copy_data()?;
-            chunk.extend_from_slice(data.unwrap_or_default());
-            if data.is_none() || chunk.len() >= CHUNK_BYTES {
-                // A `copy` that no longer reads is about to return its own error.
-                let sending = feed.chunks.send(std::mem::take(&mut chunk).into());
-                let _ = self.socket.wait(sending.map(Ok)).await?;
-                self.push_notices(notices)?;
+            let receiving = self.socket.receive(Phase::Copy);
+            let received = if chunk.is_empty() {
+                Ok(receiving.await)
+            } else {
+                timeout_at(due, receiving).await
+            };
+            let mut has_ended = false;
+            if let Ok(frame) = received {
+                let frame = frame?.ok_or_else(|| failure("the client has disconnected"))?;
+                let data = frame.copy_data()?;
+                if chunk.is_empty() {
+                    due = Instant::now() + CHUNK_DELAY;
+                }
+                chunk.extend_from_slice(data.unwrap_or_default());
+                has_ended = data.is_none();
+                if !has_ended && chunk.len() < CHUNK_BYTES {
+                    continue;
+                }
             }
-            if data.is_none() {
+            // A `copy` that no longer reads is about to return its own error.
+            let sending = feed.chunks.send(std::mem::take(&mut chunk).into());
+            let _ = self.socket.wait(sending.map(Ok)).await?;
+            self.push_notices(notices)?;
+            if has_ended {
                 return Ok(());
             }
         }

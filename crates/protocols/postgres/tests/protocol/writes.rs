@@ -109,6 +109,31 @@ async fn a_copy_takes_messages_of_any_size_and_needs_its_end() {
 }
 
 #[tokio::test]
+async fn a_copy_commits_at_the_sync_that_follows_its_data() {
+    let server = Server::new();
+    for (rest, expected, commits) in
+        [("c | S", "C(COPY 1) Z(I)", 1), ("c | P - table none | S", "C(COPY 1) E(42P01) Z(I)", 0)]
+    {
+        let mut client = server.connect().await;
+        client.send("P - copy stock from stdin | B - - | E - | S | d 0x01").await;
+        assert_eq!(client.exchange(rest).await, format!("1 2 {COPY_IN} {expected}"));
+        assert_eq!(std::mem::take(&mut server.node.state().commits), commits, "{rest}");
+    }
+}
+
+#[tokio::test]
+async fn a_bad_row_is_reported_before_the_end_of_the_data() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    let responses = client.exchange("Q copy stock from stdin | d 0x21").await;
+    assert_eq!(responses, format!("{COPY_IN} E(22P04) Z(I)"));
+    assert_eq!(
+        client.exchange("d 0x01 | c | Q select 1").await,
+        "T(?column?:23) D(1) C(SELECT 1) Z(I)"
+    );
+}
+
+#[tokio::test]
 async fn a_table_cannot_be_dropped_or_truncated_under_a_portal_of_the_transaction() {
     let server = Server::new();
     for (messages, end) in [
