@@ -52,7 +52,7 @@ pub enum ConnectionState {
 /// The connections to a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Connections {
-    /// The connections to the nodes that have responded.
+    /// The connections to the nodes that have responded, sorted by process id.
     pub open: Vec<Connection>,
     /// The other nodes.
     pub unreachable: Vec<NodeId>,

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_types::connection::{Connection, Connections, Signal};
-use breccia_types::{NodeId, RequestError, Right};
+use breccia_types::{Member, NodeId, RequestError, Right};
 use futures::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::control::{Answer, Ask};
+use crate::cluster::control::{Answer, Ask, AskError};
 use crate::handles::ClusterHandle;
 use crate::node::Node;
 
@@ -29,11 +29,20 @@ pub trait LocalConnections: Send + Sync {
 }
 
 /// A request about the connections of a node. The sender has checked the permissions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "snake_case")]
 pub(crate) enum ConnectionRequest {
-    List { process_id: Option<i32> },
+    List { viewer: Viewer },
+    Find { process_id: i32 },
     Signal { process_id: i32, signal: Signal },
+}
+
+/// A user, and what they may see of the connections of others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Viewer {
+    user: Option<String>,
+    sees_others: bool,
+    sees_statements: bool,
 }
 
 impl ClusterHandle {
@@ -59,24 +68,27 @@ impl ClusterHandle {
     /// [`RequestError::Unauthenticated`].
     pub fn connections(&self) -> BoxFuture<'_, Result<Connections, RequestError>> {
         Box::pin(async move {
-            let nodes = self.node.members().into_iter().map(|member| member.node);
-            let lists = join_all(nodes.map(async |node| (node, self.list_on(node, None).await)));
-            let mut all = Connections::default();
-            for (node, list) in lists.await {
-                match list {
-                    Some(list) => all.open.extend(list),
-                    None => all.unreachable.push(node),
-                }
-            }
             // In this order, a user who is removed in between does not pass for an anonymous one.
             let user = self.node.access().signed_in();
             self.node.access().check_signed_in()?;
             let has = |right| user.as_ref().is_none_or(|user| user.has(right));
-            all.open.retain(|connection| has(Right::Observe) || self.owns(connection));
-            for connection in all.open.iter_mut().filter(|it| !has(Right::Admin) && !self.owns(it))
-            {
-                connection.statement = None;
+            let viewer = Viewer {
+                sees_others: has(Right::Observe),
+                sees_statements: has(Right::Admin),
+                user: user.map(|user| user.name),
+            };
+            let list = async |member: Member| {
+                let request = ConnectionRequest::List { viewer: viewer.clone() };
+                (member.node, self.ask_about_connections(member.node, request).await)
+            };
+            let mut all = Connections::default();
+            for (node, listed) in join_all(self.node.members().into_iter().map(list)).await {
+                match listed {
+                    Ok(listed) => all.open.extend(listed),
+                    Err(_) => all.unreachable.push(node),
+                }
             }
+            all.open.sort_unstable_by_key(|connection| connection.process_id);
             Ok(all)
         })
     }
@@ -92,59 +104,82 @@ impl ClusterHandle {
         process_id: i32,
         signal: Signal,
     ) -> BoxFuture<'_, Result<bool, RequestError>> {
-        let failed = |reason| RequestError::InvalidArgument { argument: "", reason };
-        let silent =
-            move |node| failed(format!("node {node} does not respond; see `breccia doctor`"));
         Box::pin(async move {
             let mut found = Vec::new();
             for node in nodes {
-                let list =
-                    self.list_on(node, Some(process_id)).await.ok_or_else(|| silent(node))?;
-                found.extend(list.into_iter().map(|connection| (node, connection)));
+                let listed =
+                    self.ask_about_connections(node, ConnectionRequest::Find { process_id });
+                let listed = listed.await.map_err(|error| invalid(not_asked(node, &error)))?;
+                found.extend(listed.into_iter().map(|connection| (node, connection)));
             }
             let Some((node, connection)) = found.pop() else { return Ok(false) };
             if !found.is_empty() {
-                return Err(failed(format!("several nodes have a connection {process_id}")));
+                return Err(invalid(format!("several nodes have a connection {process_id}")));
             }
-            let is_own = self.owns(&connection);
-            if !is_own {
-                self.node.access().check_right(Right::Operate)?;
+            let sender = self.node.clone();
+            let signaling = async move {
+                let request = ConnectionRequest::Signal { process_id, signal };
+                let sent = sender.cluster().ask_about_connections(node, request).await;
+                sent.map(|_| true).map_err(|error| RequestError::internal(not_asked(node, &error)))
+            };
+            if belongs_to(&connection, self.node.identity.user()) {
+                return signaling.await;
             }
-            let request = ConnectionRequest::Signal { process_id, signal };
-            let asking = self.ask_node(node, Ask::Connections { request }, RESPONSE_WITHIN);
-            asking.await.map_err(|_| silent(node))?;
-            if !is_own {
-                let verb = if signal == Signal::Cancel { "cancel" } else { "terminate" };
-                let action = format!("{verb} connection {process_id} of {}", connection.user);
-                self.node.access().audit(action).await;
-            }
-            Ok(true)
+            self.node.access().check_right(Right::Operate)?;
+            let verb = if signal == Signal::Cancel { "cancel" } else { "terminate" };
+            let action = format!("{verb} connection {process_id} of {:.200}", connection.user);
+            self.node.access().audited(action, signaling).await
         })
     }
 
-    async fn list_on(&self, node: NodeId, process_id: Option<i32>) -> Option<Vec<Connection>> {
-        let request = ConnectionRequest::List { process_id };
-        match self.ask_node(node, Ask::Connections { request }, RESPONSE_WITHIN).await {
-            Ok(Answer::Connections { connections }) => Some(connections),
-            _ => None,
+    async fn ask_about_connections(
+        &self,
+        node: NodeId,
+        request: ConnectionRequest,
+    ) -> Result<Vec<Connection>, AskError> {
+        match self.ask_node(node, Ask::Connections { request }, RESPONSE_WITHIN).await? {
+            Answer::Connections { connections } => Ok(connections),
+            _ => Err(AskError::unexpected()),
         }
-    }
-
-    fn owns(&self, connection: &Connection) -> bool {
-        connection.is_authenticated && self.node.identity.user() == Some(&connection.user)
     }
 }
 
 impl ConnectionRequest {
     pub(crate) fn serve(self, local: &dyn LocalConnections) -> Vec<Connection> {
         match self {
-            Self::List { process_id } => local.list(process_id),
+            Self::List { viewer } => {
+                local.list(None).into_iter().filter_map(|it| viewer.view(it)).collect()
+            }
+            Self::Find { process_id } => local.list(Some(process_id)),
             Self::Signal { process_id, signal } => {
                 local.signal(process_id, signal);
                 Vec::new()
             }
         }
     }
+}
+
+impl Viewer {
+    fn view(&self, mut connection: Connection) -> Option<Connection> {
+        let is_own = belongs_to(&connection, self.user.as_deref());
+        connection.statement.take_if(|_| !is_own && !self.sees_statements);
+        (is_own || self.sees_others).then_some(connection)
+    }
+}
+
+fn belongs_to(connection: &Connection, user: Option<&str>) -> bool {
+    connection.is_authenticated && user == Some(&connection.user)
+}
+
+fn not_asked(node: NodeId, error: &AskError) -> String {
+    match error {
+        AskError::Unsupported => format!("cannot reach the connections of node {node}: {error}"),
+        _ => format!("node {node} does not respond; see `breccia doctor`"),
+    }
+}
+
+const fn invalid(reason: String) -> RequestError {
+    RequestError::InvalidArgument { argument: "", reason }
 }
 
 impl Node {

@@ -114,6 +114,10 @@ impl Session for SessionView {
     }
 
     fn signal(&self, process_id: i32, signal: Signal) -> Result<bool> {
+        if !self.client.may_signal {
+            return Err(Error::unsupported("signaling a connection through this interface")
+                .with_hint("Use the PostgreSQL port."));
+        }
         let waiter = self.waiter("signaling a connection")?;
         waiter.block_on(self.client.database.signal(process_id, signal))?
     }

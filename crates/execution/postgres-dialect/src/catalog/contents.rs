@@ -98,6 +98,11 @@ pub(super) fn rows_where(
         return Ok(Arc::default());
     };
     let column = table.columns.get(position).ok_or_else(|| Error::internal("no such column"))?;
+    if let (Filler::Activity, "pid", Value::Int(pid)) = (filler, column.name.as_str(), value) {
+        let mut rows = Builder::new(table);
+        activity::find(scope, *pid, &mut rows)?;
+        return Ok(rows.finish().all());
+    }
     if !matches!(filler, Filler::Relations(_, keys) if keys.contains(&column.name.as_str())) {
         return Ok(load(scope, table, filler, None)?.matching(position, column.ty, value));
     }

@@ -13,8 +13,8 @@ use crate::transaction::{SPILL_SIZE, Size, outgrown};
 use crate::{Request, Transaction};
 
 const LARGE_LOAD_HINT: &str = "A larger load needs a table that the transaction has created or \
-    truncated, or an empty one that it has not written. To add the rows to others, load them \
-    outside a transaction block, after `set breccia.non_atomic = on`.";
+    truncated, or an empty one that it has not written. To add the rows to others, run \
+    `set breccia.non_atomic = on`, and load them without `begin`.";
 
 impl Destination {
     pub(super) async fn load_in(

@@ -279,13 +279,24 @@ impl Connection<'_> {
         // A `copy` ignores any Sync before the end of its data.
         let is_copy = matches!(portal.prepared.command, Some(Command::CopyFrom(_)));
         self.transaction().is_at_last_statement = !is_copy && self.socket.is_sync_next();
-        let outcome = self.run_portal(&mut portal, limit).await;
+        let mut outcome = self.run_portal(&mut portal, limit).await;
+        if is_copy && outcome.is_ok() {
+            outcome = Box::pin(self.commit_before_sync()).await.and(outcome);
+        }
         // A portal that has ended its transaction ends with it.
         if self.transaction.is_some() {
             self.portals.entry(name).or_insert(portal);
             self.enter_implicit_block();
         }
         self.conclude(outcome?)
+    }
+
+    /// Commits if a Sync follows. Some drivers take the end of a `copy` for that of its commit.
+    async fn commit_before_sync(&mut self) -> Result<()> {
+        if !self.socket.has_input() && !self.transaction().is_explicit() {
+            self.socket.look_ahead().await?;
+        }
+        if self.socket.is_sync_next() { self.commit_implicit().await } else { Ok(()) }
     }
 
     fn conclude(&mut self, outcome: Outcome) -> Result<()> {

@@ -122,6 +122,15 @@ async fn a_copy_commits_at_the_sync_that_follows_its_data() {
 }
 
 #[tokio::test]
+async fn a_copy_whose_commit_fails_is_not_reported_as_complete() {
+    let server = Server::new();
+    server.node.state().commit_error = Some(SqlState::SERIALIZATION_FAILURE);
+    let mut client = server.connect().await;
+    client.send("P - copy stock from stdin | B - - | E - | S | d 0x01").await;
+    assert_eq!(client.exchange("c | S").await, format!("1 2 {COPY_IN} E(40001) Z(I)"));
+}
+
+#[tokio::test]
 async fn a_bad_row_is_reported_before_the_end_of_the_data() {
     let server = Server::new();
     let mut client = server.connect().await;

@@ -1,6 +1,6 @@
 //! The rows of `pg_stat_activity`.
 
-use breccia_postgres_values::{Result, Timestamp};
+use breccia_postgres_values::{Result, Timestamp, meter};
 use breccia_types::connection::{Connection, ConnectionState};
 
 use crate::catalog::role::Role;
@@ -10,6 +10,7 @@ use crate::catalog::{Scope, oids};
 pub(super) fn fill(scope: &Scope<'_>, rows: &mut Builder<'_>) -> Result<()> {
     let connections = scope.session.connections()?;
     for connection in &connections.open {
+        meter::retain(connection.statement.as_ref().map_or(0, String::len))?;
         describe(scope, connection, rows);
         rows.check_size(usize::MAX)?;
     }
@@ -18,6 +19,16 @@ pub(super) fn fill(scope: &Scope<'_>, rows: &mut Builder<'_>) -> Result<()> {
         rows.row().set("backend_type", "unreachable node");
         rows.set("application_name", node.to_string());
     }
+    Ok(())
+}
+
+/// Adds only the rows with this `pid`, so that a join does not build all rows for each lookup.
+pub(super) fn find(scope: &Scope<'_>, pid: i64, rows: &mut Builder<'_>) -> Result<()> {
+    let connections = scope.session.connections()?;
+    let first = connections.open.partition_point(|it| i64::from(it.process_id) < pid);
+    let found =
+        connections.open.iter().skip(first).take_while(|it| i64::from(it.process_id) == pid);
+    found.for_each(|connection| describe(scope, connection, rows));
     Ok(())
 }
 

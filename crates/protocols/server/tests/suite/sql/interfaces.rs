@@ -116,6 +116,17 @@ async fn the_same_text_has_the_same_rows_in_every_interface_and_both_executors()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_api_query_lists_connections_but_cannot_end_them() {
+    let (_server, client, _session) = start().await;
+    let states = || grpc_csv(&client, "select state from pg_stat_activity");
+    assert_eq!(states().await.expect("lists").trim(), "state\nidle");
+    let ending = grpc_csv(&client, "select pg_terminate_backend(pid) from pg_stat_activity").await;
+    let error = ending.expect_err("is rejected").to_string();
+    assert!(error.contains("through this interface"), "{error}");
+    assert_eq!(states().await.expect("lists").trim(), "state\nidle");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_statement_of_several_megabytes_runs_in_every_interface() {
     let (server, client, mut session) = start().await;
     let text = "x".repeat(1_000);
