@@ -62,6 +62,10 @@ bench-transactions: $(BUILD_UNLESS_GIVEN) ## Measure transfers, contention and a
 	@bench/python.sh transactions_bench.py $(MEASURED) \
 	  $(if $(ONLY),--only $(ONLY)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SMALL),--small)
 
+bench-snapshots: $(BUILD_UNLESS_GIVEN) ## Measure what snapshots cost; options: OLD (an earlier `ledger` to compare BINARY with), ONLY
+	@tools/build/setup.sh python3-venv wrk:wrk redis-tools:redis-benchmark
+	@bench/python.sh snapshots.py $(MEASURED) $(OLD) --only $(or $(ONLY),$(if $(OLD),beside) held nodes)
+
 bench-large: $(BUILD_UNLESS_GIVEN) ## Compare one node with Kvrocks on values of 50 kB
 	@tools/build/setup.sh python3-venv redis-tools:redis-cli
 	@bench/large.sh

@@ -146,10 +146,14 @@ impl Control {
             Ask::Attempt { attempt } => self.report_attempt(attempt),
             Ask::Transactions => self.report_transactions(),
             Ask::Plan { change } => self.report_plan(&change),
-            Ask::Transfer { shard, to } => match self.group(shard) {
-                Some(group) => done(group.transfer_leader(to).await),
-                None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
-            },
+            Ask::Transfer { shard, to } => self.transfer(shard, to).await,
+        }
+    }
+
+    async fn transfer(&self, shard: ShardId, to: ReplicaId) -> Answer {
+        match self.group(shard) {
+            Some(group) => done(group.transfer_leader(to).await),
+            None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
         }
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_node::route::slot_of;
 use breccia_node::{Consistency, RequestContext, TableStep};
 use breccia_shard::transactions::Reply;
 use breccia_testkit::phases::{Phased, blocked};
@@ -54,7 +55,7 @@ async fn requests_wait_for_a_part_in_order_and_one_that_gives_up_is_never_applie
     let late = [put("{b}late", "0"), put("b", "0")];
     let lease = Instant::now() + Duration::from_millis(200);
     let results = node.write_imported(&table, late.iter().collect(), Some(lease)).await;
-    let shard = node.shard_of(node.slot(&table, b"b"));
+    let shard = node.placement().shard_of(slot_of(Partition::HashTag, b"b"));
     assert_eq!(results, vec![Err(RequestError::LockTimeout { shard }); 2]);
     let writes = vec![put("b", "2"), put("{b}next", "2")];
     let first = blocked([&node], node.write_many(&table, writes)).await;
