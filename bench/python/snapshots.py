@@ -109,7 +109,12 @@ class Bank(Cluster):
         return measured
 
     def database_mebibytes(self) -> float:
-        return int(output_of("du", "-sk", self.nodes[0].folder / "data/db").split()[0]) / 1024
+        blocks = 0
+        for file in (self.nodes[0].folder / "data/db").iterdir():
+            # A compaction may remove a file after it was listed.
+            with contextlib.suppress(FileNotFoundError):
+                blocks += file.stat().st_blocks
+        return blocks / 2048
 
 
 @contextlib.contextmanager
