@@ -50,7 +50,7 @@ async fn a_terminated_connection_ends_in_any_state_and_commits_nothing() {
         while let Some(response) = client.next().await {
             last = response;
         }
-        assert!(last.ends_with("(57P01)"), "{messages}: {last}");
+        assert_eq!(last, "E(FATAL,57P01)", "{messages}");
         client.task.await.unwrap();
         assert_eq!((server.front.connections(None), server.node.state().commits), (Vec::new(), 0));
     }
