@@ -261,8 +261,8 @@ def check_records(cluster: Cluster) -> None:
         lines = (cluster.directory / f"{node}/audit/refusals.ndjson").read_text().splitlines()
         refusals = [(it["user"], it["from"], it["action"]) for it in map(json.loads, lines)]
         assert (USER, "127.0.0.1", action) in refusals, refusals
-    slow = cluster.run("slow", "--json")
-    assert '"postgres"' in slow and "select" not in slow, slow
+    slow = json.loads(cluster.run("slow", "--json", "--limit=1000"))["requests"]
+    assert (USER, "select pg_sleep(?)") in [(it["user"], it["statement"]) for it in slow], slow
     request = urllib.request.Request(f"http://{cluster.addresses[0]['http']}/metrics")
     request.add_header("authorization", f"Bearer {cluster.run('token', 'admin')}")
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:

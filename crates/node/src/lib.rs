@@ -153,4 +153,6 @@ pub use storage::maintenance::DiskSpace;
 pub use storage::replicas::HoldError;
 #[doc(hidden)]
 pub use transactions::StatementId;
+#[doc(hidden)]
+pub use transactions::advisory::{AdvisoryLocks, LockError};
 pub use transactions::{StoredTransactions, TableStep, TransactionMetrics, Transactions};

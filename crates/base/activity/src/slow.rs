@@ -62,6 +62,12 @@ pub struct Source {
     pub commands: usize,
     /// The client's address; empty if it is not known.
     pub client: String,
+    /// The user of a PostgreSQL connection, if it has signed in.
+    #[serde(default)]
+    pub user: Option<String>,
+    /// The beginning of a PostgreSQL statement, without its values.
+    #[serde(default)]
+    pub statement: Option<String>,
 }
 
 impl Default for SlowLog {

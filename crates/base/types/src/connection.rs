@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::lock::LockQueues;
 use crate::{NodeId, Timestamp};
 
 /// A connection whose client has signed in.
@@ -54,6 +55,8 @@ pub enum ConnectionState {
 pub struct Connections {
     /// The connections to the nodes that have responded, sorted by process id.
     pub open: Vec<Connection>,
+    /// Their advisory locks.
+    pub locks: LockQueues,
     /// The other nodes.
     pub unreachable: Vec<NodeId>,
 }
@@ -66,4 +69,6 @@ pub enum Signal {
     Cancel,
     /// Rolls back its transaction, and closes it.
     Terminate,
+    /// Closes it, because other nodes have taken its advisory locks away.
+    Evict,
 }

@@ -37,6 +37,7 @@ pub mod index;
 #[doc(hidden)]
 pub mod json;
 pub mod kv;
+pub mod lock;
 pub mod read;
 pub mod redis;
 pub mod reduce;

@@ -55,6 +55,12 @@ pub const PAGE_ROWS_DEFAULT: usize = 1_000;
 pub const PAGE_ROWS_MAX: usize = 100_000;
 /// The size of keys and values at which a page ends even if it is below its row limit, in bytes.
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of advisory locks that one connection holds.
+pub const CONNECTION_LOCKS_MAX: usize = 10_000;
+/// The maximum number of advisory locks that the connections of one node hold.
+pub const NODE_LOCKS_MAX: usize = 50_000;
+/// The maximum number of connections that hold or wait for one advisory lock.
+pub const LOCK_QUEUE_MAX: usize = 4_096;
 /// The maximum number of keys in a multi-get.
 pub const MULTI_GET_KEYS_MAX: usize = 100_000;
 /// The maximum size of the rows that a multi-get returns. More must be requested in parts.

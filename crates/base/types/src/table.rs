@@ -32,6 +32,8 @@ pub const INDEX_ENTRIES_TABLE_ID: TableId = TableId::new(6);
 pub const TRANSACTIONS_TABLE_ID: TableId = TableId::new(7);
 /// The id of the unnamed table that maps the values of unique constraints to their rows.
 pub const UNIQUE_ENTRIES_TABLE_ID: TableId = TableId::new(8);
+/// The id of the unnamed table that stores the queues of advisory locks.
+pub const ADVISORY_LOCKS_TABLE_ID: TableId = TableId::new(9);
 /// The lowest id of a user-created table.
 pub const FIRST_USER_TABLE_ID: TableId = TableId::new(16);
 

@@ -18,6 +18,9 @@ use super::stats::exit_for;
 /// A stage is shown if it took at least the request's duration divided by this.
 const SHOWN_DIVISOR: u64 = 20;
 
+/// The length at which a statement is cut, except in JSON.
+const STATEMENT_BYTES_MAX: usize = 80;
+
 /// Arguments of `slow`.
 #[derive(Debug, Args)]
 pub(crate) struct SlowArgs {
@@ -61,15 +64,23 @@ fn cells(request: &SlowRequest) -> [String; 7] {
     [
         show_instant(Timestamp::from_micros(began)),
         milliseconds(request.micros),
-        match request.commands {
-            1 => request.operation.clone(),
-            commands => format!("{} ({commands} commands)", request.operation),
-        },
+        operation(request),
         request.table.clone().unwrap_or_default(),
         request.key.as_ref().map(|key| show(key).into_owned()).unwrap_or_default(),
         request.node.clone(),
         stages.join(", "),
     ]
+}
+
+fn operation(request: &SlowRequest) -> String {
+    let text = request.statement.as_ref().unwrap_or(&request.operation);
+    let (shown, rest) = text.split_at(text.floor_char_boundary(STATEMENT_BYTES_MAX));
+    let shown = format!("{}{}", show(shown.as_bytes()), if rest.is_empty() { "" } else { "…" });
+    match (request.commands, &request.user) {
+        (1, None) => shown,
+        (1, Some(user)) => format!("{user}: {shown}"),
+        (commands, _) => format!("{} ({commands} commands)", request.operation),
+    }
 }
 
 fn milliseconds(micros: u64) -> String {

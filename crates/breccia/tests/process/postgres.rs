@@ -49,8 +49,17 @@ fn a_transaction_is_whole_or_absent_if_its_client_fails_or_leaves() {
 
 #[test]
 fn python_drivers_query_three_secured_nodes_and_survive_the_loss_of_one() {
+    run_script("postgres_drivers.py");
+}
+
+#[test]
+fn advisory_locks_exclude_wait_and_end_with_their_nodes() {
+    run_script("postgres_locks.py");
+}
+
+fn run_script(name: &str) {
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/interop.sh"));
-    command.arg("postgres_drivers.py").env("BRECCIA", env!("CARGO_BIN_EXE_breccia"));
+    command.arg(name).env("BRECCIA", env!("CARGO_BIN_EXE_breccia"));
     let ended = command.output().expect("starts");
     assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
 }

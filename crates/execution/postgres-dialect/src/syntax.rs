@@ -12,6 +12,7 @@ mod operators;
 mod parser;
 mod placeholders;
 mod queries;
+mod redaction;
 mod shape;
 mod sources;
 mod tokens;
@@ -22,6 +23,7 @@ use breccia_postgres_values::Result;
 
 pub(crate) use hints::{ASOF_HINT, add_hint};
 pub(crate) use parser::{Parser, syntax_error, too_complex};
+pub use redaction::without_values;
 pub(crate) use shape::Literal;
 pub use shape::{SHAPE_BYTES_MAX, Shape};
 pub(crate) use tokens::Tokens;

@@ -3,6 +3,7 @@
 //! The context belongs to the task rather than to a node handle. It therefore reaches every step of
 //! a request, through any handle, and setting it allocates nothing.
 
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use breccia_types::limits::{REQUEST_DEADLINE_DEFAULT, REQUEST_ID_REMEMBERED};
@@ -33,6 +34,8 @@ pub struct RequestContext {
     deadline: Option<Instant>,
     /// Zero for none. A `Duration` would make the future of every request larger.
     lock_timeout_millis: u32,
+    /// The generation of the advisory locks without which edits must not commit.
+    lock_generation: Option<NonZeroU16>,
     allows_future_versions: bool,
 }
 
@@ -71,6 +74,10 @@ impl RequestContext {
     pub fn lock_timeout(self) -> Option<Duration> {
         (self.lock_timeout_millis > 0)
             .then(|| Duration::from_millis(self.lock_timeout_millis.into()))
+    }
+
+    pub(crate) const fn with_lock_generation(self, generation: NonZeroU16) -> Self {
+        Self { lock_generation: Some(generation), ..self }
     }
 
     /// Returns the deadline, if one is set.
@@ -116,6 +123,11 @@ pub(crate) fn time_left() -> Duration {
 /// The client's limit on each wait for locks.
 pub(crate) fn lock_timeout() -> Option<Duration> {
     RequestContext::current().lock_timeout()
+}
+
+/// The generation of the client's advisory locks, if it has any.
+pub(crate) fn lock_generation() -> Option<NonZeroU16> {
+    RequestContext::current().lock_generation
 }
 
 /// The client's deadline, if it leaves more time than the default.

@@ -6,8 +6,8 @@ use breccia_meta::ClusterState;
 use breccia_ring::Role;
 use breccia_shard::builds::Step;
 use breccia_types::table::{
-    CALLS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, INDEX_ENTRIES_TABLE_ID, MEMBERS_TABLE_ID,
-    TRANSACTIONS_TABLE_ID, UNIQUE_ENTRIES_TABLE_ID,
+    ADVISORY_LOCKS_TABLE_ID, CALLS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID,
+    INDEX_ENTRIES_TABLE_ID, MEMBERS_TABLE_ID, TRANSACTIONS_TABLE_ID, UNIQUE_ENTRIES_TABLE_ID,
 };
 use breccia_types::{Member, ReplicaId, RequestError, Right, ShardId, TableId};
 use futures::future::{BoxFuture, join_all};
@@ -23,7 +23,7 @@ use crate::handles::ClusterHandle;
 use crate::node::Node;
 
 /// The tables that are not in the catalog, and the names under which a check lists them.
-const INTERNAL_TABLES: [(TableId, &str); 7] = [
+const INTERNAL_TABLES: [(TableId, &str); 8] = [
     (CALLS_TABLE_ID, "(service calls)"),
     (MEMBERS_TABLE_ID, "(members of Redis collections)"),
     (EXPIRIES_TABLE_ID, "(Redis expiry notifications)"),
@@ -31,6 +31,7 @@ const INTERNAL_TABLES: [(TableId, &str); 7] = [
     (INDEX_ENTRIES_TABLE_ID, "(index entries)"),
     (TRANSACTIONS_TABLE_ID, "(transactions)"),
     (UNIQUE_ENTRIES_TABLE_ID, "(unique entries)"),
+    (ADVISORY_LOCKS_TABLE_ID, "(advisory locks)"),
 ];
 /// How far a learner may be behind its leader and still be compared.
 const BEHIND_MILLIS_MAX: u64 = 2_000;

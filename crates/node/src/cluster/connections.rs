@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_types::connection::{Connection, Connections, Signal};
+use breccia_types::lock::Lock;
 use breccia_types::{Member, NodeId, RequestError, Right};
 use futures::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
@@ -82,14 +83,18 @@ impl ClusterHandle {
                 (member.node, self.ask_about_connections(member.node, request).await)
             };
             let mut all = Connections::default();
+            let mut locks = Vec::new();
             for (node, listed) in join_all(self.node.members().into_iter().map(list)).await {
                 match listed {
-                    Ok(listed) => all.open.extend(listed),
+                    Ok((connections, their_locks)) => {
+                        all.open.extend(connections);
+                        locks.extend(their_locks);
+                    }
                     Err(_) => all.unreachable.push(node),
                 }
             }
             all.open.sort_unstable_by_key(|connection| connection.process_id);
-            Ok(all)
+            Ok(Connections { locks: locks.into_iter().collect(), ..all })
         })
     }
 
@@ -109,7 +114,7 @@ impl ClusterHandle {
             for node in nodes {
                 let listed =
                     self.ask_about_connections(node, ConnectionRequest::Find { process_id });
-                let listed = listed.await.map_err(|error| invalid(not_asked(node, &error)))?;
+                let (listed, _) = listed.await.map_err(|error| invalid(not_asked(node, &error)))?;
                 found.extend(listed.into_iter().map(|connection| (node, connection)));
             }
             let Some((node, connection)) = found.pop() else { return Ok(false) };
@@ -136,9 +141,9 @@ impl ClusterHandle {
         &self,
         node: NodeId,
         request: ConnectionRequest,
-    ) -> Result<Vec<Connection>, AskError> {
+    ) -> Result<(Vec<Connection>, Vec<Lock>), AskError> {
         match self.ask_node(node, Ask::Connections { request }, RESPONSE_WITHIN).await? {
-            Answer::Connections { connections } => Ok(connections),
+            Answer::Connections { connections, locks } => Ok((connections, locks)),
             _ => Err(AskError::unexpected()),
         }
     }

@@ -12,6 +12,7 @@ use breccia_activity::slots::SlotPeriod;
 use breccia_tls::{Invitation, Keyring};
 use breccia_transport::{Call, Method, Refusal, Transport, TransportError};
 use breccia_types::connection::Connection;
+use breccia_types::lock::Lock;
 use breccia_types::{ClusterId, KeysHeld, LogIndex, Member, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -37,6 +38,7 @@ pub(crate) use crate::rpc::AskError;
 use crate::split::{BlockedSplit, SplitAt, SplitOutcome, SplitStatus};
 use crate::storage::disk_health::DiskReport;
 pub(crate) use crate::storage::led::{LedShard, MembersSeen};
+use crate::transactions::advisory;
 use crate::transactions::status::Overdue;
 
 /// The transport method for [`Ask::Join`], which a node may call before it belongs to a cluster.
@@ -158,6 +160,10 @@ pub(crate) enum Ask {
     Cancel { key: u64 },
     /// List or interrupt PostgreSQL connections.
     Connections { request: ConnectionRequest },
+    /// List the advisory locks of all connections.
+    Locks,
+    /// Report whether a claim on an advisory lock has ended.
+    Claim { probe: advisory::Probe },
     /// Report whether the node still coordinates the attempt of a transaction that has this id.
     Attempt { attempt: u64 },
     /// Report the old transactions and long waits in the shards that the node leads.
@@ -255,8 +261,10 @@ pub(crate) enum Answer {
     },
     /// The response to [`Ask::Program`].
     Program { report: ProgramReport },
-    /// The response to [`Ask::Connections`].
-    Connections { connections: Vec<Connection> },
+    /// The response to [`Ask::Connections`] and [`Ask::Locks`].
+    Connections { connections: Vec<Connection>, locks: Vec<Lock> },
+    /// The response to [`Ask::Claim`].
+    Claim { state: advisory::ClaimState },
     /// The response to [`Ask::Attempt`].
     Attempt { is_working: bool },
     /// The response to [`Ask::Transactions`].

@@ -16,6 +16,7 @@ use crate::cluster::control::{Answer, Ask, ask};
 use crate::node::Node;
 use crate::rpc::Rpc;
 use crate::shared::NodeShared;
+use crate::transactions::advisory::Registry;
 use crate::transactions::unique::Upkeep;
 use crate::transactions::{
     Caller, Coordinators, Handle, Liveness, NodeCluster, Resolver, Transactions,
@@ -49,7 +50,7 @@ pub(crate) fn start(shared: &NodeShared, requests: &super::Handle) -> Handle {
         shared.request_memory.clone(),
         shared.tasks.stop.clone(),
     );
-    Handle { cluster, coordinators, resolver }
+    Handle { cluster, coordinators, resolver, advisory: Registry::default() }
 }
 
 impl Node {

@@ -6,7 +6,7 @@ use breccia_activity::trace;
 use breccia_ring::slot_of;
 use breccia_shard::edits::LastAction;
 use breccia_shard::transactions::Identity;
-use breccia_transactions::{Transaction, Validator, recall};
+use breccia_transactions::{Transaction, Validator, is_unknown, recall};
 use breccia_types::edit::{Edit, Edited, RETURNED_BYTES_MAX, Report};
 use breccia_types::transaction::Step;
 use breccia_types::{Partition, RequestError, RequestId, Slot, Table};
@@ -147,7 +147,7 @@ impl<'a> Transactions<'a> {
 
     async fn edit_once(
         self,
-        steps: Vec<TableStep>,
+        mut steps: Vec<TableStep>,
         id: Option<StatementId>,
         arbiters: &[u32],
         validator: Option<Arc<dyn Validator>>,
@@ -168,6 +168,13 @@ impl<'a> Transactions<'a> {
         if let Some(TableStep { table, step }) = steps.first() {
             trace::name(&table.name, step.key().map(Bytes::as_ref), true);
         }
+        let mut fence = None;
+        if let Some(generation) = context::lock_generation() {
+            let found = self.handle.advisory.fence(self.handle.cluster.node, generation);
+            let (check, pending) = found.ok_or(RequestError::GuardFailed { index: steps.len() })?;
+            steps.push(check);
+            fence = Some(pending);
+        }
         // The command of each shard has its own copy of the actions.
         let shards = view.placement().shards().take(steps.len()).count();
         let returned_bytes = (returned_rows * RETURNED_ROW_BYTES).min(RETURNED_BYTES_MAX);
@@ -179,6 +186,11 @@ impl<'a> Transactions<'a> {
             transaction.home = transaction.home.or(hottest);
         }
         let edited = self.handle.coordinators.coordinate(transaction, extra_bytes, arbiters).await;
+        if let Some(fence) = fence
+            && !edited.as_ref().is_err_and(is_unknown)
+        {
+            fence.on_outcome_known();
+        }
         edited.map_err(|error| self.caller.reasons().of(error))
     }
 

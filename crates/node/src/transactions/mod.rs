@@ -4,6 +4,7 @@
 //! This module checks a transaction (`validation.rs`), runs its coordinator (`coordinators.rs`) over
 //! the router (`cluster.rs`), and ends what other coordinators have abandoned (`resolver.rs`).
 
+pub(crate) mod advisory;
 mod cluster;
 mod coordinators;
 mod edits;
@@ -60,6 +61,7 @@ pub(crate) struct Handle {
     pub(crate) cluster: Arc<NodeCluster>,
     pub(crate) coordinators: Coordinators,
     pub(crate) resolver: Resolver,
+    pub(crate) advisory: advisory::Registry,
 }
 
 /// The tables and the permissions of the client that has sent a transaction.

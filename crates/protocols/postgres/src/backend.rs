@@ -14,6 +14,7 @@ use breccia_postgres_dialect::{Catalog, Translation, UserTable};
 use breccia_postgres_values::{Error, Result, Type, Value};
 use breccia_resources::memory::Account;
 use breccia_types::connection::{Connections, Signal};
+use breccia_types::lock::LockCall;
 use bytes::Bytes;
 use futures::future::{BoxFuture, Either, Ready};
 use futures::stream::BoxStream;
@@ -83,6 +84,20 @@ pub trait Database: Send + Sync {
     /// Checks the user's permissions, and passes a signal to [`Front::signal`](crate::Front::signal)
     /// on the connection's node. Returns whether the connection exists.
     fn signal(&self, process_id: i32, signal: Signal) -> BoxFuture<'_, Result<bool>>;
+
+    /// Takes or releases advisory locks, and returns whether it has. They end with the connection.
+    fn lock(
+        &self,
+        process_id: i32,
+        call: LockCall,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'_, Result<bool>>;
+
+    /// Returns the position among the transaction's advisory locks, for a savepoint.
+    fn lock_mark(&self) -> usize;
+
+    /// Releases the advisory locks that the transaction has taken after a mark, or all for zero.
+    fn release_locks(&self, mark: usize);
 
     /// Returns the tables that the user may see now: the same `Arc` while nothing has changed.
     /// This is called once for each query, unless its messages arrive separately.
@@ -245,8 +260,10 @@ pub enum QueryMode {
 }
 
 /// A statement that has ended or has been suspended.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct StatementRecord<'a> {
+    /// Returns the beginning of the text, without its values.
+    pub text: &'a dyn Fn() -> String,
     /// The time that the statement took.
     pub elapsed: Duration,
     /// The reason why the statement failed, if it did.

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Context;
 
 use breccia_types::connection::{Connection, Signal};
@@ -42,7 +42,8 @@ pub(crate) struct CancelRegistry(Arc<Mutex<HashMap<i32, Arc<Registered>>>>);
 struct Registered {
     key: CancelKey,
     is_raised: AtomicBool,
-    is_terminated: AtomicBool,
+    /// The signal that closes the connection.
+    ending: OnceLock<Signal>,
     waker: AtomicWaker,
     /// `None` until the client has signed in.
     status: Mutex<Option<Connection>>,
@@ -50,8 +51,11 @@ struct Registered {
 
 impl Registered {
     fn raise(&self, signal: Signal) {
-        let flag = if signal == Signal::Cancel { &self.is_raised } else { &self.is_terminated };
-        flag.store(true, Ordering::Release);
+        if signal == Signal::Cancel {
+            self.is_raised.store(true, Ordering::Release);
+        } else {
+            self.ending.get_or_init(|| signal);
+        }
         self.waker.wake();
     }
 }
@@ -71,7 +75,7 @@ impl CancelRegistry {
                 let signal = entry.insert(Arc::new(Registered {
                     key: CancelKey { process_id, secret: rand::random() },
                     is_raised: AtomicBool::new(false),
-                    is_terminated: AtomicBool::new(false),
+                    ending: OnceLock::new(),
                     waker: AtomicWaker::new(),
                     status: Mutex::default(),
                 }));
@@ -115,8 +119,8 @@ impl CancelListener {
         self.signal.is_raised.swap(false, Ordering::Acquire)
     }
 
-    pub(crate) fn is_terminated(&self) -> bool {
-        self.signal.is_terminated.load(Ordering::Acquire)
+    pub(crate) fn ending(&self) -> Option<Signal> {
+        self.signal.ending.get().copied()
     }
 
     pub(crate) fn status(&self) -> MutexGuard<'_, Option<Connection>> {

@@ -79,7 +79,10 @@ impl<'a> Connection<'a> {
     pub(crate) async fn run(&mut self, peer: SocketAddr) -> Result<()> {
         self.publish_start(peer);
         let result = self.serve().await.map_err(|error| self.with_commits(error));
-        result.and(self.roll_back())
+        let result = result.and(self.roll_back());
+        // A worker or a closing socket can keep the client alive a little longer.
+        let _ = self.unlock_all().await;
+        result
     }
 
     async fn serve(&mut self) -> Result<()> {
@@ -130,7 +133,8 @@ impl<'a> Connection<'a> {
     fn record_statement(&mut self, error: Option<&Error>) {
         let elapsed = self.busy_since.map_or(Duration::ZERO, |since| since.elapsed());
         self.shared.metrics.on_statement(elapsed);
-        self.client.database.record(&StatementRecord { elapsed, error });
+        let text = || self.redacted_statement();
+        self.client.database.record(&StatementRecord { text: &text, elapsed, error });
         self.forget_statement();
     }
 

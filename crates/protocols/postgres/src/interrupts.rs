@@ -5,6 +5,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_types::connection::Signal;
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
@@ -72,8 +73,11 @@ impl Interrupts {
                 return Err(terminating(SqlState::ADMIN_SHUTDOWN, "the node's shutdown"));
             }
         }
-        if self.cancels.is_terminated() {
-            return Err(terminating(SqlState::ADMIN_SHUTDOWN, "administrator command"));
+        if let Some(signal) = self.cancels.ending() {
+            let is_evicted = signal == Signal::Evict;
+            let cause =
+                if is_evicted { "the loss of its advisory locks" } else { "administrator command" };
+            return Err(terminating(SqlState::ADMIN_SHUTDOWN, cause));
         }
         if has_passed(self.transaction_deadline) {
             return Err(terminating(SqlState::TRANSACTION_TIMEOUT, "transaction timeout"));

@@ -38,6 +38,8 @@ pub const PORTALS_MAX: usize = 256;
 pub const WORKERS_MAX: usize = 128;
 /// The threads that slow statements may occupy, so that short statements always get a turn.
 pub const SLOW_WORKERS_MAX: usize = 96;
+/// The further threads of statements that take advisory locks, and may wait for them.
+pub const LOCK_WAITERS_MAX: usize = 1_024;
 
 /// The time on a thread after which a statement is slow, and must yield memory that others need.
 pub const SLOW_AFTER: Duration = Duration::from_secs(5);

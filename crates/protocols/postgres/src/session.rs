@@ -9,6 +9,7 @@ use breccia_postgres_dialect::{Budget, Session};
 use breccia_postgres_values::{Error, Result, SqlState, meter};
 use breccia_resources::memory::Reservation;
 use breccia_types::connection::{Connections, Signal};
+use breccia_types::lock::LockCall;
 use parking_lot::Mutex;
 
 use crate::portal::Cursor;
@@ -42,6 +43,14 @@ pub(crate) struct SessionBudget<'a> {
 }
 
 impl SessionView {
+    fn connection_waiter(&self, feature: &str) -> Result<&Waiter> {
+        if self.client.is_connection {
+            return self.waiter(feature);
+        }
+        Err(Error::unsupported(format_args!("{feature} through this interface"))
+            .with_hint("Use the PostgreSQL port."))
+    }
+
     fn waiter(&self, feature: &str) -> Result<&Waiter> {
         let unsupported = || Error::unsupported(format_args!("{feature} in this position"));
         self.waiter.as_ref().ok_or_else(unsupported)
@@ -114,12 +123,18 @@ impl Session for SessionView {
     }
 
     fn signal(&self, process_id: i32, signal: Signal) -> Result<bool> {
-        if !self.client.may_signal {
-            return Err(Error::unsupported("signaling a connection through this interface")
-                .with_hint("Use the PostgreSQL port."));
-        }
-        let waiter = self.waiter("signaling a connection")?;
+        let waiter = self.connection_waiter("signaling a connection")?;
         waiter.block_on(self.client.database.signal(process_id, signal))?
+    }
+
+    fn lock(&self, call: LockCall) -> Result<bool> {
+        let waiter = self.connection_waiter("using advisory locks")?;
+        let timeout = self.settings.lock().values().write.lock_timeout;
+        let locking = self.client.database.lock(self.process_id(), call, timeout);
+        match call {
+            LockCall::Lock { waits: true, .. } => waiter.await_lock(locking)?,
+            _ => waiter.block_on(locking)?,
+        }
     }
 
     fn prepared_statements(&self) -> Vec<PreparedEntry> {

@@ -223,7 +223,7 @@ fn session(database: Arc<dyn Database>, account: &Account) -> Result<SessionView
         key: CancelKey { process_id: 0, secret: 0 },
         initial_settings: settings.clone(),
         catalog_bytes_max: pool_bytes.clamp(CATALOG_BYTES_MIN, CATALOG_BYTES_MAX),
-        may_signal: false,
+        is_connection: false,
     };
     Ok(SessionView {
         client: Arc::new(client),

@@ -32,7 +32,7 @@ pub(crate) struct Client {
     pub(crate) initial_settings: Settings,
     pub(crate) catalog_bytes_max: usize,
     /// Not set for an API call, whose queries must have no effects.
-    pub(crate) may_signal: bool,
+    pub(crate) is_connection: bool,
 }
 
 /// The content of a startup message.
@@ -83,7 +83,7 @@ pub(crate) async fn admit(
         key: socket.interrupts.cancels.key(),
         initial_settings,
         catalog_bytes_max: pool_bytes.clamp(CATALOG_BYTES_MIN, CATALOG_BYTES_MAX),
-        may_signal: true,
+        is_connection: true,
     }))
 }
 

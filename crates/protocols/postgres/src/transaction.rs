@@ -42,6 +42,8 @@ pub(crate) struct Checkpoint {
     pub(crate) portal_number: u64,
     /// The position in the buffer.
     pub(crate) mark: u64,
+    /// The position among the advisory locks.
+    pub(crate) lock_mark: usize,
 }
 
 pub(crate) struct Savepoint {

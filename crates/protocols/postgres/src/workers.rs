@@ -1,16 +1,18 @@
 //! Threads for work that is too long or too deeply nested for the runtime's threads.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use breccia_postgres_values::{Error, Result, SqlState, meter};
 use breccia_resources::memory::{Account, MemoryExhausted, Reservation};
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::interrupts::{TICK, canceling};
-use crate::limits::{SLOW_AFTER, SLOW_WORKERS_MAX, WORKER_TIMEOUT, WORKERS_MAX};
+use crate::limits::{LOCK_WAITERS_MAX, SLOW_AFTER, SLOW_WORKERS_MAX, WORKER_TIMEOUT, WORKERS_MAX};
 use crate::memory;
 
 /// Only the pages that a statement touches take memory.
@@ -23,6 +25,7 @@ pub(crate) struct Workers {
     runtime: Option<Runtime>,
     permits: Arc<Semaphore>,
     slow_permits: Semaphore,
+    lock_permits: Arc<Semaphore>,
 }
 
 /// Lets a worker block until its statement is canceled at the latest.
@@ -30,6 +33,14 @@ pub(crate) struct Workers {
 pub(crate) struct Waiter {
     runtime: Handle,
     canceled: CancellationToken,
+    seat: Arc<Seat>,
+}
+
+/// The right of a statement to its thread.
+struct Seat {
+    permit: Mutex<OwnedSemaphorePermit>,
+    lock_permits: Arc<Semaphore>,
+    awaits_lock: AtomicBool,
 }
 
 impl Workers {
@@ -37,12 +48,13 @@ impl Workers {
         let runtime = Builder::new_current_thread()
             .thread_name("postgres")
             .thread_stack_size(STACK_BYTES)
-            .max_blocking_threads(WORKERS_MAX)
+            .max_blocking_threads(WORKERS_MAX + LOCK_WAITERS_MAX)
             .build();
         Self {
             runtime: runtime.ok(),
             permits: Arc::new(Semaphore::new(WORKERS_MAX)),
             slow_permits: Semaphore::new(SLOW_WORKERS_MAX),
+            lock_permits: Arc::new(Semaphore::new(LOCK_WAITERS_MAX)),
         }
     }
 
@@ -53,25 +65,37 @@ impl Workers {
         account: Account,
         work: impl FnOnce(Waiter) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let waiter = Waiter { runtime: Handle::current(), canceled: CancellationToken::new() };
+        let permit = timeout(WORKER_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await;
+        let (Some(runtime), Ok(Ok(permit))) = (&self.runtime, permit) else { return Err(busy()) };
+        let seat = Arc::new(Seat {
+            permit: Mutex::new(permit),
+            lock_permits: Arc::clone(&self.lock_permits),
+            awaits_lock: AtomicBool::new(false),
+        });
+        let canceled = CancellationToken::new();
+        let waiter = Waiter { runtime: Handle::current(), canceled, seat: Arc::clone(&seat) };
         let _cancel_on_exit = waiter.canceled.clone().drop_guard();
         let memory = account.reservation();
         let metered = move || meter::run(waiter.clone().into_grant(memory), || work(waiter))?;
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        self.start(Box::new(move || drop(sender.send(metered())))).await?;
+        let job: Box<dyn FnOnce() + Send> = Box::new(move || drop(sender.send(metered())));
+        runtime.spawn_blocking(job);
         tokio::select! {
             biased;
             sent = receiver => {
                 sent.map_err(|_| Error::internal("the statement's thread has panicked"))?
             }
-            error = self.eviction(&account) => Err(error),
+            error = self.eviction(&account, &seat) => Err(error),
         }
     }
 
     /// Ends when a statement is slow and holds a thread or memory that others need. Statements have
     /// no timeout by default, and the memory also serves the node's other ports.
-    async fn eviction(&self, account: &Account) -> Error {
+    async fn eviction(&self, account: &Account, seat: &Seat) -> Error {
         sleep(SLOW_AFTER).await;
+        while seat.awaits_lock.load(Ordering::Relaxed) {
+            sleep(SLOW_AFTER).await;
+        }
         let Ok(_permit) = self.slow_permits.try_acquire() else { return busy() };
         let _stalled = account.wait_for_client();
         while !account.must_yield() {
@@ -82,18 +106,6 @@ impl Workers {
             "other requests needed the memory of this slow statement",
         )
         .with_cause(MemoryExhausted)
-    }
-
-    async fn start(&self, work: Box<dyn FnOnce() + Send>) -> Result<()> {
-        let permit = timeout(WORKER_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await;
-        let (Some(runtime), Ok(Ok(permit))) = (&self.runtime, permit) else {
-            return Err(busy());
-        };
-        runtime.spawn_blocking(move || {
-            work();
-            drop(permit);
-        });
-        Ok(())
     }
 }
 
@@ -123,6 +135,19 @@ impl Waiter {
 
     pub(crate) fn grow(&self, memory: &Reservation, bytes: usize) -> Result<()> {
         self.block_on(memory::grow(memory, bytes))?
+    }
+
+    /// Like [`Waiter::block_on`], but leaves the worker's place to others, such as the lock's holder.
+    pub(crate) fn await_lock<T>(&self, future: impl Future<Output = T>) -> Result<T> {
+        let Seat { permit, lock_permits, awaits_lock } = self.seat.as_ref();
+        let mut permit = permit.lock();
+        if !Arc::ptr_eq(permit.semaphore(), lock_permits) {
+            *permit = Arc::clone(lock_permits).try_acquire_owned().map_err(|_| busy())?;
+        }
+        awaits_lock.store(true, Ordering::Relaxed);
+        let output = self.block_on(future);
+        awaits_lock.store(false, Ordering::Relaxed);
+        output
     }
 
     pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> Result<T> {

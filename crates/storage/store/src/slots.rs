@@ -9,8 +9,8 @@ use std::ops::RangeInclusive;
 use breccia_ring::slot_of;
 use breccia_types::redis::Database;
 use breccia_types::table::{
-    CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, INDEX_ENTRIES_TABLE_ID, MEMBERS_TABLE_ID, RowKind,
-    TRANSACTIONS_TABLE_ID, UNIQUE_ENTRIES_TABLE_ID,
+    ADVISORY_LOCKS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, INDEX_ENTRIES_TABLE_ID,
+    MEMBERS_TABLE_ID, RowKind, TRANSACTIONS_TABLE_ID, UNIQUE_ENTRIES_TABLE_ID,
 };
 use breccia_types::{Partition, Slot, Table, TableId};
 
@@ -54,7 +54,9 @@ impl SlotRules {
             INDEX_ENTRIES_TABLE_ID => Slot::new(u16::from_be_bytes(*key.last_chunk()?)),
             // A part ends with the slot of its rows, and a decision with its home.
             TRANSACTIONS_TABLE_ID => Slot::new(u16::from_be_bytes(*key.last_chunk()?)),
-            UNIQUE_ENTRIES_TABLE_ID => Some(slot_of(Partition::WholeKey, key)),
+            UNIQUE_ENTRIES_TABLE_ID | ADVISORY_LOCKS_TABLE_ID => {
+                Some(slot_of(Partition::WholeKey, key))
+            }
             // The database is followed by the time of the expiry, and by the key that expires.
             EXPIRIES_TABLE_ID => {
                 Some(slot_of(Database::with_id(*key.first()?)?.partition(), key.get(1 + 8..)?))

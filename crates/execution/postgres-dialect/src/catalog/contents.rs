@@ -26,6 +26,8 @@ enum Filler {
     Connection(fn(&Scope<'_>, &mut Builder<'_>)),
     /// The connections to all nodes.
     Activity,
+    /// Their locks.
+    Locks,
 }
 
 fn filler(table: &SystemTable) -> Option<Filler> {
@@ -60,6 +62,7 @@ fn filler(table: &SystemTable) -> Option<Filler> {
         "pg_prepared_statements" => Connection(connection::prepared_statements),
         "pg_cursors" => Connection(connection::cursors),
         "pg_stat_activity" => Filler::Activity,
+        "pg_locks" => Filler::Locks,
         "enabled_roles" => Connection(connection::enabled_roles),
         "pg_timezone_names" => Connection(connection::time_zones),
         "tables" | "views" => Relations(information::table, &["table_name"]),
@@ -98,9 +101,14 @@ pub(super) fn rows_where(
         return Ok(Arc::default());
     };
     let column = table.columns.get(position).ok_or_else(|| Error::internal("no such column"))?;
-    if let (Filler::Activity, "pid", Value::Int(pid)) = (filler, column.name.as_str(), value) {
+    if let (Filler::Activity | Filler::Locks, "pid", Value::Int(pid)) =
+        (filler, column.name.as_str(), value)
+    {
         let mut rows = Builder::new(table);
-        activity::find(scope, *pid, &mut rows)?;
+        match filler {
+            Filler::Locks => activity::locks(scope, Some(*pid), &mut rows)?,
+            _ => activity::find(scope, *pid, &mut rows)?,
+        }
         return Ok(rows.finish().all());
     }
     if !matches!(filler, Filler::Relations(_, keys) if keys.contains(&column.name.as_str())) {
@@ -129,7 +137,7 @@ fn load(
     only: Option<Relation<'_>>,
 ) -> Result<Arc<Rows>> {
     let build = || build(scope, table, filler, only);
-    if matches!(filler, Filler::Connection(_) | Filler::Activity) {
+    if matches!(filler, Filler::Connection(_) | Filler::Activity | Filler::Locks) {
         return build().map(Arc::new);
     }
     let names_database = table.schema == Schema::Information;
@@ -153,6 +161,7 @@ fn build(
     match (filler, only) {
         (Filler::Fixed(fill) | Filler::Connection(fill), _) => fill(scope, &mut rows),
         (Filler::Activity, _) => activity::fill(scope, &mut rows)?,
+        (Filler::Locks, _) => activity::locks(scope, None, &mut rows)?,
         (Filler::Relations(..), Some(relation)) if relation.oid() == super::oids::INVALID => {}
         (Filler::Relations(describe, _), Some(relation)) => describe(scope, relation, &mut rows),
         (Filler::Relations(describe, _), None) => {

@@ -2,6 +2,7 @@
 
 mod absent;
 mod connection;
+mod locks;
 mod objects;
 mod privileges;
 mod pure;
@@ -58,8 +59,13 @@ struct Entry {
 
 static BY_NAME: LazyLock<BTreeMap<&str, Entry>> = LazyLock::new(|| {
     let mut by_name = BTreeMap::<_, Entry>::new();
-    let lists =
-        [absent::FUNCTIONS, connection::FUNCTIONS, objects::FUNCTIONS, privileges::FUNCTIONS];
+    let lists = [
+        absent::FUNCTIONS,
+        connection::FUNCTIONS,
+        locks::FUNCTIONS,
+        objects::FUNCTIONS,
+        privileges::FUNCTIONS,
+    ];
     for &Function { template, overloads, implementation } in lists.into_iter().flatten() {
         let routines =
             overloads.iter().map(|&arguments| Routine { arguments, ..template }).collect();

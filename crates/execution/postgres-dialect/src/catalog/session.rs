@@ -6,6 +6,7 @@ use std::time::Duration;
 use breccia_postgres_values::{Result, Timestamp, Type};
 pub use breccia_types::Right;
 use breccia_types::connection::{Connections, Signal};
+use breccia_types::lock::LockCall;
 
 /// The connection on which a statement runs.
 pub trait Session: Send + Sync {
@@ -67,6 +68,14 @@ pub trait Session: Send + Sync {
     /// # Errors
     /// The user may not do that, or the connection's node does not respond.
     fn signal(&self, _process_id: i32, _signal: Signal) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Takes or releases advisory locks, and returns whether it has.
+    ///
+    /// # Errors
+    /// The wait was canceled, has timed out, or is part of a deadlock.
+    fn lock(&self, _call: LockCall) -> Result<bool> {
         Ok(false)
     }
 

@@ -1,11 +1,12 @@
 //! Serves the requests of the control protocol.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use breccia_activity::Activity;
 use breccia_replication::raft::{ChangeError, GroupHealth, RaftGroup, ReplicaChange};
 use breccia_transport::{Duplex, Handler, Method, Peer, Refusal};
+use breccia_types::lock::Lock;
 use breccia_types::{NodeClock, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
@@ -26,6 +27,7 @@ use crate::split::SplitAt;
 use crate::storage::health::NodeHealth;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
+use crate::transactions::advisory;
 
 /// The number of entries that a replica can replay without noticeably delaying the others.
 const SHORT_REPLAY_ENTRIES: u64 = 1_000;
@@ -143,6 +145,8 @@ impl Control {
             Ask::Lease { request } => self.serve_lease(request).await,
             Ask::Cancel { key } => self.cancel(key),
             Ask::Connections { request } => self.serve_connections(request),
+            Ask::Locks => Answer::Connections { connections: Vec::new(), locks: self.locks() },
+            Ask::Claim { probe } => self.serve_claim(probe).await,
             Ask::Attempt { attempt } => self.report_attempt(attempt),
             Ask::Transactions => self.report_transactions(),
             Ask::Plan { change } => self.report_plan(&change),
@@ -188,7 +192,23 @@ impl Control {
     fn serve_connections(&self, request: ConnectionRequest) -> Answer {
         let local = self.reporter.node().and_then(|node| node.local_connections());
         let connections = local.map(|local| request.serve(local.as_ref())).unwrap_or_default();
-        Answer::Connections { connections }
+        let listed = HashSet::<i32>::from_iter(connections.iter().map(|it| it.process_id));
+        let mut locks = self.locks();
+        locks.retain(|lock| listed.contains(&lock.process_id));
+        Answer::Connections { connections, locks }
+    }
+
+    fn locks(&self) -> Vec<Lock> {
+        self.reporter
+            .node()
+            .map(|node| node.inner.transactions.advisory.locks())
+            .unwrap_or_default()
+    }
+
+    async fn serve_claim(&self, probe: advisory::Probe) -> Answer {
+        let serve =
+            |node: Node| async move { Ok(node.inner.transactions.advisory.serve(probe).await) };
+        self.on_node(serve, |state| Answer::Claim { state }).await
     }
 
     fn report_attempt(&self, attempt: u64) -> Answer {

@@ -72,7 +72,7 @@ impl Connection<'_> {
                 "RESET"
             }
             Command::Reset(None) => self.settings.reset_all().map(|()| "RESET")?,
-            Command::DiscardAll => self.discard_all().map(|()| "DISCARD ALL")?,
+            Command::DiscardAll => self.discard_all().await.map(|()| "DISCARD ALL")?,
             Command::NoOp(tag) => tag,
         };
         Ok(Started::Complete(tag.to_owned()))
@@ -179,13 +179,14 @@ impl Connection<'_> {
         Arc::make_mut(&mut self.statements).retain(|name, _| name.is_empty());
     }
 
-    fn discard_all(&mut self) -> Result<()> {
+    async fn discard_all(&mut self) -> Result<()> {
         if self.transaction().block != Block::Single {
             return Err(Error::new(
                 SqlState::ACTIVE_SQL_TRANSACTION,
                 "DISCARD ALL cannot run inside a transaction block",
             ));
         }
+        self.unlock_all().await?;
         self.portals.clear();
         self.deallocate_all();
         self.settings.reset_all()?;

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use breccia_postgres_dialect::syntax::without_values;
 use breccia_postgres_values::Timestamp;
 use breccia_types::connection::{self, ConnectionState};
 
@@ -55,6 +56,15 @@ impl Connection<'_> {
                 Some(_) => ConnectionState::InTransaction,
             };
         });
+    }
+
+    pub(super) fn redacted_statement(&self) -> String {
+        let status = self.socket.interrupts.cancels.status();
+        status
+            .as_ref()
+            .and_then(|it| it.statement.as_deref())
+            .map(without_values)
+            .unwrap_or_default()
     }
 
     fn publish(&self, change: impl FnOnce(&mut connection::Connection)) {

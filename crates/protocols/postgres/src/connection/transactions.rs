@@ -5,6 +5,7 @@ use std::sync::Arc;
 use breccia_postgres_dialect::statement::{Command, TransactionCommand};
 use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_types::lock::LockCall;
 use tokio::time::Instant;
 
 use super::Connection;
@@ -22,6 +23,7 @@ impl Connection<'_> {
                 settings: self.settings.clone(),
                 portal_number: self.next_portal_number,
                 mark: 0,
+                lock_mark: 0,
             };
             Transaction::new(self.statement_time, start)
         })
@@ -128,6 +130,7 @@ impl Connection<'_> {
                     settings: self.settings.clone(),
                     portal_number: self.next_portal_number,
                     mark: self.client.database.mark(),
+                    lock_mark: self.client.database.lock_mark(),
                 };
                 self.fix_isolation()?;
                 self.explicit_block("SAVEPOINT")?.save(Savepoint {
@@ -204,6 +207,7 @@ impl Connection<'_> {
         };
         transaction.block = Block::Failed;
         let checkpoint = transaction.latest();
+        self.client.database.release_locks(checkpoint.lock_mark);
         let previous = std::mem::replace(&mut self.settings, checkpoint.settings.clone());
         // The queries stop now, but the names of their portals exist until the rollback.
         for portal in
@@ -232,6 +236,7 @@ impl Connection<'_> {
     /// Ends a transaction that has nothing left to commit.
     pub(super) fn finish(&mut self) {
         self.transaction = None;
+        self.client.database.release_locks(0);
         self.settings.commit();
         self.portals.retain(|_, portal| {
             portal.is_holdable() && matches!(portal.state, PortalState::Open(_))
@@ -249,7 +254,15 @@ impl Connection<'_> {
         warnings.iter().try_for_each(|warning| self.warn(warning))
     }
 
+    /// Releases the advisory locks that were taken for the connection.
+    pub(super) async fn unlock_all(&mut self) -> Result<()> {
+        let unlocking =
+            self.client.database.lock(self.client.key.process_id, LockCall::UnlockAll, None);
+        unlocking.await.map(drop)
+    }
+
     fn restore(&mut self, checkpoint: Checkpoint) {
+        self.client.database.release_locks(checkpoint.lock_mark);
         self.settings = checkpoint.settings;
         self.portals.retain(|_, portal| portal.number < checkpoint.portal_number);
         self.apply_settings();

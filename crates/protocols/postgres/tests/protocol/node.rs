@@ -4,6 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use breccia_postgres::{
     Backend, CancelKey, CatalogFuture, Change, Database, Login, QueryEvent, QueryMode,
@@ -17,6 +18,7 @@ use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value, te
 use breccia_resources::memory::Account;
 use breccia_schema::{Column, ColumnId, Key, Schema, Unique};
 use breccia_types::connection::{Connections, Signal};
+use breccia_types::lock::LockCall;
 use futures::future::{BoxFuture, ready};
 use futures::stream::{self, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
@@ -141,6 +143,16 @@ impl Database for MockNode {
     fn connections(&self) -> BoxFuture<'_, Result<Connections>> {
         Box::pin(ready(Ok(Connections::default())))
     }
+
+    fn lock(&self, _: i32, _: LockCall, _: Option<Duration>) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(ready(Ok(false)))
+    }
+
+    fn lock_mark(&self) -> usize {
+        0
+    }
+
+    fn release_locks(&self, _: usize) {}
 
     fn signal(&self, _: i32, _: Signal) -> BoxFuture<'_, Result<bool>> {
         Box::pin(ready(Ok(false)))

@@ -100,11 +100,11 @@ function why({ stages, micros }) {
 }
 
 /** @param {Schemas['SlowRequest']} request */
-function what({ operation, commands, table: name, key, client }) {
+function what({ operation, commands, table: name, key, client, user, statement }) {
   return [
-    operation,
+    statement ?? operation,
     commands > 1 && ` (${number(commands)} commands)`,
     h('div', {}, name, key !== null && [' ', keyText(key)]),
-    client && h('div', { class: 'muted' }, `from ${client}`),
+    client && h('div', { class: 'muted' }, `${user ? `by ${user} ` : ''}from ${client}`),
   ];
 }

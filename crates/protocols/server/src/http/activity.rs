@@ -49,5 +49,6 @@ fn source(protocol: &str, operation: &str, client: Option<IpAddr>) -> Source {
         operation: operation.to_owned(),
         commands: 1,
         client: client.map(|address| address.to_string()).unwrap_or_default(),
+        ..Source::default()
     }
 }

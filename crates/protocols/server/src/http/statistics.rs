@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use breccia_activity::SLOW_REQUESTS_MAX;
 use breccia_api::v1;
 use breccia_node::inspect::{Missing, RangeStats, SlowEntry, SlowRequest, Stage, TableStats};
-use breccia_types::RequestError;
+use breccia_types::{RequestError, Right};
 
 use super::app::App;
 use super::maintenance::parse_shard;
@@ -55,8 +55,16 @@ pub(super) async fn slow(
 ) -> Result<v1::SlowRequestsResponse, RequestError> {
     let slow = app.node.statistics().slow_requests(limit(request.limit)?).await?;
     let threshold = app.node.activity().slow.threshold();
+    let caller = app.node.access().signed_in();
+    app.node.access().check_signed_in()?;
+    let mut requests = Vec::from_iter(slow.items.into_iter().map(slow_request));
+    // A statement names tables that the caller may be unable to see.
+    if let Some(caller) = caller.filter(|caller| !caller.has(Right::Admin)) {
+        let others = requests.iter_mut().filter(|it| it.user.as_ref() != Some(&caller.name));
+        others.for_each(|request| request.statement = None);
+    }
     Ok(v1::SlowRequestsResponse {
-        requests: slow.items.into_iter().map(slow_request).collect(),
+        requests,
         missing: missing(slow.missing),
         threshold_micros: threshold.and_then(|it| u64::try_from(it.as_micros()).ok()),
     })
@@ -137,5 +145,7 @@ fn slow_request(entry: SlowEntry) -> v1::SlowRequest {
         key: key.flatten().map(Into::into),
         client: source.client,
         stages: times,
+        user: source.user,
+        statement: source.statement,
     }
 }

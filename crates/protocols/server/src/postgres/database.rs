@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use breccia_activity::{Source, Subject, trace};
 use breccia_node::passes::PassRequest;
-use breccia_node::{Consistency, Node, StatementId};
+use breccia_node::{AdvisoryLocks, Consistency, Node, StatementId};
 use breccia_postgres::{
     CancelKey, CatalogFuture, Change, Database, Login, QueryEvent, QueryMode, QueryOptions,
     Results, StatementRecord, WriteRequest,
@@ -21,6 +21,7 @@ use breccia_sql::postgres::{Event, Mode, error_of};
 use breccia_sql::{Asked, Report, Sql};
 use breccia_statements::{Request, Statements, Transaction, open_reader};
 use breccia_types::connection::{Connections, Signal};
+use breccia_types::lock::LockCall;
 use breccia_types::reduce::{Gaps, Misfits};
 use breccia_types::{RequestError, RequestId, Right, User};
 use futures::future::{BoxFuture, Either, TryFutureExt, ready};
@@ -28,6 +29,7 @@ use futures::stream::StreamExt;
 use parking_lot::Mutex;
 
 use super::catalogs::Catalogs;
+use super::locks::{error_of_lock, fenced};
 use super::revocation::RevocationCheck;
 
 pub(crate) struct NodeDatabase {
@@ -42,6 +44,7 @@ pub(crate) struct NodeDatabase {
     report: Option<Report>,
     statements: Statements,
     transaction: Mutex<Option<Arc<Transaction>>>,
+    locks: AdvisoryLocks,
     id: Option<StatementId>,
     pass: Option<PassRequest>,
     user: String,
@@ -66,6 +69,7 @@ impl NodeDatabase {
             report: None,
             statements: Statements::new(node.clone(), sql),
             transaction: Mutex::default(),
+            locks: AdvisoryLocks::new(&node),
             id: None,
             pass: None,
             node,
@@ -173,14 +177,15 @@ impl NodeDatabase {
         Some(RevocationCheck { node: self.node.clone(), user, revision: cached.revision, tables })
     }
 
-    /// Omits the text of the statement, because its literals are values.
     #[cold]
-    fn source(&self) -> Source {
+    fn source(&self, statement: String) -> Source {
         Source {
             protocol: "postgres".to_owned(),
             operation: "statement".to_owned(),
             commands: 1,
             client: self.client.to_string(),
+            user: self.node.identity().user().map(str::to_owned),
+            statement: Some(statement),
         }
     }
 }
@@ -213,6 +218,23 @@ impl Database for NodeDatabase {
             }
             error => error_of(error.into()),
         }))
+    }
+
+    fn lock(
+        &self,
+        process_id: i32,
+        call: LockCall,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(self.locks.call(process_id, call, timeout).map_err(error_of_lock))
+    }
+
+    fn lock_mark(&self) -> usize {
+        self.locks.mark()
+    }
+
+    fn release_locks(&self, mark: usize) {
+        self.locks.release_after(mark);
     }
 
     fn catalog(&self, options: QueryOptions) -> CatalogFuture<'_> {
@@ -274,7 +296,7 @@ impl Database for NodeDatabase {
         request: WriteRequest<'a>,
     ) -> BoxFuture<'a, Result<Outcome>> {
         let Some(transaction) = self.transaction() else {
-            return self.change(change, self.request(request));
+            return fenced(&self.locks, move || self.change(change, self.request(request)));
         };
         Box::pin(
             async move { self.change(change, self.request_in(Some(&transaction), request)?).await },
@@ -296,7 +318,9 @@ impl Database for NodeDatabase {
             }
             let transaction = self.transaction();
             let request = self.request_in(transaction.as_ref(), request)?;
-            let defined = self.statements.define(syntax, types, request).await;
+            let defined =
+                fenced(&self.locks, || Box::pin(self.statements.define(syntax, types, request)))
+                    .await;
             // Another node may have made the change, as the driver of a pass or for another client.
             catalog.announce_tables().await;
             defined
@@ -349,7 +373,8 @@ impl Database for NodeDatabase {
     fn commit<'a>(&'a self, request: WriteRequest<'a>) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let Some(transaction) = self.transaction() else { return Ok(()) };
-            self.statements.commit(&transaction, self.request(request)).await?;
+            fenced(&self.locks, || self.statements.commit(&transaction, self.request(request)))
+                .await?;
             *self.transaction.lock() = None;
             Ok(())
         })
@@ -362,7 +387,8 @@ impl Database for NodeDatabase {
             let describe = |_| Some(trace.subject().unwrap_or(Subject::EMPTY));
             activity.sampler.on_requests(1, (Instant::now(), statement.elapsed), describe);
             if activity.slow.is_slow(statement.elapsed) {
-                activity.slow.record(self.source(), trace.subject(), statement.elapsed, trace);
+                let source = self.source((statement.text)());
+                activity.slow.record(source, trace.subject(), statement.elapsed, trace);
             }
         });
     }

@@ -7,6 +7,7 @@ mod backend;
 mod database;
 
 mod catalogs;
+mod locks;
 mod revocation;
 
 pub(crate) use catalogs::Catalogs;

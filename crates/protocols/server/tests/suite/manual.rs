@@ -196,6 +196,13 @@ fn the_limits_of_postgres_connections_are_those_of_the_code() {
         ),
         ("time that a statement waits for such a thread", time(postgres::WORKER_TIMEOUT)),
         (slow.as_str(), grouped(postgres::SLOW_WORKERS_MAX)),
+        ("statements per node that wait for advisory locks", grouped(postgres::LOCK_WAITERS_MAX)),
+        (
+            "advisory locks per connection; per node; connections per lock",
+            [all::CONNECTION_LOCKS_MAX, all::NODE_LOCKS_MAX, all::LOCK_QUEUE_MAX]
+                .map(grouped)
+                .join("; "),
+        ),
         ("time to sign in", time(postgres::STARTUP_TIMEOUT)),
         ("time that a client may leave responses unread", time(postgres::UNREAD_TIMEOUT)),
         ("time for a transaction to finish when its node stops", time(postgres::STOP_GRACE)),

@@ -1,7 +1,10 @@
-//! The rows of `pg_stat_activity`.
+//! The rows of `pg_stat_activity` and `pg_locks`.
+
+use std::collections::HashSet;
 
 use breccia_postgres_values::{Result, Timestamp, meter};
 use breccia_types::connection::{Connection, ConnectionState};
+use breccia_types::lock::{Lock, LockMode};
 
 use crate::catalog::role::Role;
 use crate::catalog::rows::Builder;
@@ -9,9 +12,11 @@ use crate::catalog::{Scope, oids};
 
 pub(super) fn fill(scope: &Scope<'_>, rows: &mut Builder<'_>) -> Result<()> {
     let connections = scope.session.connections()?;
+    let waiters = connections.locks.iter().filter(|lock| !lock.is_granted);
+    let waiters = HashSet::<i32>::from_iter(waiters.map(|lock| lock.process_id));
     for connection in &connections.open {
         meter::retain(connection.statement.as_ref().map_or(0, String::len))?;
-        describe(scope, connection, rows);
+        describe(scope, connection, waiters.contains(&connection.process_id), rows);
         rows.check_size(usize::MAX)?;
     }
     // An error would make the view useless just when a node has failed.
@@ -28,12 +33,34 @@ pub(super) fn find(scope: &Scope<'_>, pid: i64, rows: &mut Builder<'_>) -> Resul
     let first = connections.open.partition_point(|it| i64::from(it.process_id) < pid);
     let found =
         connections.open.iter().skip(first).take_while(|it| i64::from(it.process_id) == pid);
-    found.for_each(|connection| describe(scope, connection, rows));
+    let waits =
+        connections.locks.iter().any(|it| !it.is_granted && i64::from(it.process_id) == pid);
+    found.for_each(|connection| describe(scope, connection, waits, rows));
     Ok(())
 }
 
-fn describe(scope: &Scope<'_>, connection: &Connection, rows: &mut Builder<'_>) {
-    let time = |at: Option<breccia_types::Timestamp>| Timestamp::from_unix(at?.as_micros()).ok();
+/// Adds the advisory locks, or only those of a `pid`.
+pub(super) fn locks(scope: &Scope<'_>, pid: Option<i64>, rows: &mut Builder<'_>) -> Result<()> {
+    let connections = scope.session.connections()?;
+    let is_wanted = |lock: &&Lock| pid.is_none_or(|pid| i64::from(lock.process_id) == pid);
+    for lock in connections.locks.iter().filter(is_wanted) {
+        let [a, b, c, d, low @ ..] = lock.key.bits.to_be_bytes();
+        rows.row().set("locktype", "advisory").set("database", oids::DATABASE);
+        rows.set("classid", u32::from_be_bytes([a, b, c, d])).set("objid", u32::from_be_bytes(low));
+        rows.set("objsubid", 1 + i32::from(lock.key.is_pair)).set("pid", lock.process_id);
+        rows.set("mode", if lock.mode == LockMode::Shared { "ShareLock" } else { "ExclusiveLock" });
+        rows.set("granted", lock.is_granted).set("fastpath", false);
+        rows.set("waitstart", time((!lock.is_granted).then_some(lock.since)));
+        rows.check_size(usize::MAX)?;
+    }
+    Ok(())
+}
+
+fn time(at: Option<breccia_types::Timestamp>) -> Option<Timestamp> {
+    Timestamp::from_unix(at?.as_micros()).ok()
+}
+
+fn describe(scope: &Scope<'_>, connection: &Connection, awaits_lock: bool, rows: &mut Builder<'_>) {
     let role = Role::named(scope.session, &connection.user);
     rows.row().set("datid", oids::DATABASE).set("datname", connection.database.as_str());
     rows.set("pid", connection.process_id).set("backend_type", "client backend");
@@ -55,5 +82,7 @@ fn describe(scope: &Scope<'_>, connection: &Connection, rows: &mut Builder<'_>) 
     rows.set("state", state);
     if connection.state != ConnectionState::Active {
         rows.set("wait_event_type", "Client").set("wait_event", "ClientRead");
+    } else if awaits_lock {
+        rows.set("wait_event_type", "Lock").set("wait_event", "advisory");
     }
 }

@@ -50,7 +50,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("pg_my_temp_schema", NO_ARGUMENTS, P::OID, |_, _| Ok(Value::Int(0))),
     function("pg_is_other_temp_schema", AN_OID, P::BOOL, |_, _| Ok(false.into())),
     function("pg_is_in_recovery", NO_ARGUMENTS, P::BOOL, |_, _| Ok(false.into())),
-    function("pg_advisory_unlock_all", NO_ARGUMENTS, P::VOID, |_, _| Ok("".into())),
 ];
 
 pub(super) const ROUTINES: &[Routine] = &[

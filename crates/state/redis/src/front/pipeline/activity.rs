@@ -37,6 +37,7 @@ impl Pipeline {
                 operation: names_of(batch),
                 commands: batch.command_count(),
                 client: self.client.address.to_string(),
+                ..Source::default()
             };
             activity.slow.record(source, subject, took, trace);
         }

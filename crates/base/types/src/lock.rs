@@ -1,0 +1,209 @@
+//! Advisory locks, and the order in which their requests wait for each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{NodeId, Timestamp};
+
+/// The name of an advisory lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct LockKey {
+    /// One number of 64 bits, or two of 32 bits.
+    pub bits: u64,
+    /// Whether it was given as two numbers. The two forms never name the same lock.
+    pub is_pair: bool,
+}
+
+/// How a lock is held.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LockMode {
+    /// Together with other shared holders.
+    Shared,
+    /// Alone.
+    Exclusive,
+}
+
+/// A call of `pg_advisory_lock` or one of its relatives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LockCall {
+    /// Takes a lock.
+    Lock {
+        /// The lock.
+        key: LockKey,
+        /// The mode.
+        mode: LockMode,
+        /// Whether the lock ends with the transaction, instead of being unlocked.
+        is_transactional: bool,
+        /// Whether the call waits for other holders.
+        waits: bool,
+    },
+    /// Undoes one call that has locked for the connection.
+    Unlock(LockKey, LockMode),
+    /// Undoes all such calls.
+    UnlockAll,
+}
+
+/// A lock that a connection holds or waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Lock {
+    /// A random number that identifies the request.
+    pub token: u64,
+    /// The node of the connection.
+    pub node: NodeId,
+    /// The value of `pg_backend_pid()` in the connection.
+    pub process_id: i32,
+    /// The lock.
+    pub key: LockKey,
+    /// The mode.
+    pub mode: LockMode,
+    /// The time of the request, which increases with each request for this key.
+    pub since: Timestamp,
+    /// Whether the connection holds the lock.
+    pub is_granted: bool,
+}
+
+/// The requests for each lock: those of holders first, and then the others in their turn.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LockQueues(BTreeMap<LockKey, Vec<Lock>>);
+
+type Owner = (NodeId, i32);
+
+impl LockMode {
+    /// Whether two connections exclude each other in these modes.
+    #[must_use]
+    pub fn conflicts_with(self, other: Self) -> bool {
+        self == Self::Exclusive || other == Self::Exclusive
+    }
+}
+
+impl Lock {
+    const fn owner(&self) -> Owner {
+        (self.node, self.process_id)
+    }
+}
+
+impl FromIterator<Lock> for LockQueues {
+    fn from_iter<I: IntoIterator<Item = Lock>>(locks: I) -> Self {
+        let mut queues = BTreeMap::<_, Vec<_>>::new();
+        for lock in locks {
+            queues.entry(lock.key).or_default().push(lock);
+        }
+        for queue in queues.values_mut() {
+            let holders = owners(queue.iter().filter(|lock| lock.is_granted));
+            queue.sort_by_key(|it| (!it.is_granted, !holders.contains(&it.owner()), it.since));
+        }
+        Self(queues)
+    }
+}
+
+impl LockQueues {
+    /// Returns all requests.
+    pub fn iter(&self) -> impl Iterator<Item = &Lock> {
+        self.0.values().flatten()
+    }
+
+    /// Returns the requests that a waiting one must wait for, starting with those of holders.
+    pub fn blockers<'a>(&'a self, waiter: &'a Lock) -> impl Iterator<Item = &'a Lock> {
+        let queue = self.0.get(&waiter.key).into_iter().flatten();
+        queue
+            .take_while(|it| it.token != waiter.token)
+            .filter(|it| it.owner() != waiter.owner() && it.mode.conflicts_with(waiter.mode))
+    }
+
+    /// Returns the requests that must fail so that all others can be granted: in each cycle, the
+    /// latest one whose connection holds a lock. Equal requests give the same result on any node.
+    #[must_use]
+    pub fn deadlocked(mut self) -> Vec<Lock> {
+        let holders = owners(self.iter().filter(|lock| lock.is_granted));
+        let mut victims = Vec::new();
+        loop {
+            let waiters = self.iter().filter(|lock| !lock.is_granted);
+            let waits_for: BTreeMap<_, _> = waiters
+                .filter_map(|it| Some((it.owner(), (*it, self.blockers(it).next()?.owner()))))
+                .collect();
+            if waits_for.is_empty() {
+                return victims;
+            }
+            // Connections that do not wait are assumed to finish.
+            if self.iter().any(|lock| !waits_for.contains_key(&lock.owner())) {
+                self.retain(|lock| waits_for.contains_key(&lock.owner()));
+                continue;
+            }
+            // Everyone waits, so any path of this length ends in a cycle.
+            let next = |(_, blocker): &&(Lock, Owner)| waits_for.get(blocker);
+            let path = std::iter::successors(waits_for.values().next(), next);
+            let cycle = path.skip(waits_for.len()).take(waits_for.len()).map(|(lock, _)| lock);
+            let rank = |it: &&Lock| (holders.contains(&it.owner()), it.since, it.token);
+            let Some(&victim) = cycle.max_by_key(rank) else { return victims };
+            self.retain(|lock| lock.token != victim.token);
+            victims.push(victim);
+        }
+    }
+
+    fn retain(&mut self, keeps: impl Fn(&Lock) -> bool) {
+        self.0.retain(|_, queue| {
+            queue.retain(&keeps);
+            !queue.is_empty()
+        });
+    }
+}
+
+fn owners<'a>(locks: impl Iterator<Item = &'a Lock>) -> BTreeSet<Owner> {
+    locks.map(Lock::owner).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parses requests in their order, such as `1Xa` for connection 1 holding `a` exclusively, and
+    /// `2sa` for connection 2 waiting to share it.
+    fn queues(requests: &str) -> LockQueues {
+        let parse = |(token, word): (u8, &str)| {
+            let &[process, mode, key] = word.as_bytes() else { panic!("{word}") };
+            let is_shared = mode.eq_ignore_ascii_case(&b's');
+            Lock {
+                token: token.into(),
+                node: NodeId::new(1),
+                process_id: (process - b'0').into(),
+                key: LockKey { bits: key.into(), is_pair: false },
+                mode: if is_shared { LockMode::Shared } else { LockMode::Exclusive },
+                since: Timestamp::from_micros(token.into()),
+                is_granted: mode.is_ascii_uppercase(),
+            }
+        };
+        (0..).zip(requests.split(' ')).map(parse).collect()
+    }
+
+    #[test]
+    fn one_holder_of_each_cycle_fails_and_nobody_who_only_waits_behind_it() {
+        for (requests, expected) in [
+            ("1Xa 2xa 3xa", &[][..]),
+            ("1Xa 2Xb 1xb 3Xc 2xc", &[]),
+            ("1Sa 2xa 1xa", &[]),
+            ("1Xa 2Xb 1xb 2xa", &[2]),
+            ("1Xa 2Xb 3xa 2xa 1xb 4xb", &[1]),
+            ("1Sa 2Sa 1xa 2xa", &[2]),
+            ("1Sa 2Sa 3Sa 1xa 2xa 3xa", &[2, 3]),
+            ("1Xa 2Xb 3Xc 2xc 3xa 1xb", &[1]),
+            ("1Xa 2Xb 1xb 2xa 3Xc 4Xd 3xd 4xc", &[2, 4]),
+            ("1Sa 3Xb 2xa 3sa 1xb", &[1]),
+        ] {
+            let victims = queues(requests).deadlocked();
+            let mut victims = Vec::from_iter(victims.iter().map(|lock| lock.process_id));
+            victims.sort_unstable();
+            assert_eq!(victims, expected, "{requests}");
+        }
+    }
+
+    #[test]
+    fn a_request_waits_for_conflicting_holders_and_earlier_waiters() {
+        let queues = queues("1Sa 2Sa 3xa 4sa 1xa");
+        let waiters = queues.iter().filter(|lock| !lock.is_granted);
+        let blockers = |it| Vec::from_iter(queues.blockers(it).map(|lock| lock.process_id));
+        let found = Vec::from_iter(waiters.map(|it| (it.process_id, blockers(it))));
+        assert_eq!(found, [(1, vec![2]), (3, vec![1, 2, 1]), (4, vec![1, 3])]);
+    }
+}
