@@ -25,7 +25,7 @@ const FILES: [&str; 18] = [
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 89] = [
+const AS_JSON: [&str; 92] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -72,6 +72,9 @@ const AS_JSON: [&str; 89] = [
     "StageTime",
     "BusyKeysResponse",
     "BusyKey",
+    "ConnectionsResponse",
+    "ClientConnection",
+    "InterruptResponse",
     "StartBackupResponse",
     "BackupStatusResponse",
     "BackupSchedule",

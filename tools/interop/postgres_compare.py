@@ -1,7 +1,8 @@
 """Runs seeded random queries over Breccia's PostgreSQL port and in PostgreSQL 18.
 
 It compares values, column names, types, modifiers and SQLSTATEs, and prints a small query for each
-cause of differences. Queries that Breccia rejects as unsupported are counted separately.
+cause of differences. Queries that Breccia rejects as unsupported are counted separately, and the
+run fails if they exceed 2 %.
 
 A query of tables runs with `breccia.executor` at `auto` and at `analytical`. The run fails if `explain`
 shows that `auto` has given too few of them to the row executor. Each table has a twin with random

@@ -1,6 +1,9 @@
 """Checks advisory locks on three nodes, also while one of them is paused or killed."""
 
+import json
+import os
 import signal
+import subprocess
 import time
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -21,7 +24,14 @@ def main() -> None:
         with connect(cluster.url(0)) as connection:
             connection.execute("create table counter (id int primary key, n int)")
             connection.execute("insert into counter values (1, 0)")
-        for check in (check_scopes, check_waits, check_deadlock, check_exclusion, check_failures):
+        for check in (
+            check_scopes,
+            check_waits,
+            check_deadlock,
+            check_operators,
+            check_exclusion,
+            check_failures,
+        ):
             with connections(cluster) as (a, b, c):
                 check(cluster, a, b, c)
             print(f"{check.__name__}: passed", flush=True)
@@ -108,6 +118,32 @@ def check_deadlock(_: Cluster, a: Connection, b: Connection, c: Connection) -> N
     with failing("40P01"):
         value(b, "pg_advisory_xact_lock(10)")
     first.result(60)
+
+
+def check_operators(cluster: Cluster, a: Connection, b: Connection, c: Connection) -> None:
+    """Finds an idle transaction that blocks others, and ends it from the command line."""
+    a.execute("begin")
+    value(a, "pg_advisory_xact_lock(15)")
+    holder, waiter = a.info.backend_pid, b.info.backend_pid
+    result = waiting(b, "pg_advisory_lock(15)", c)
+    listed = json.loads(cluster.run("connections", "--json"))["connections"]
+    states = [(it["process_id"], it["state"], it["blocked_by"]) for it in listed[:2]]
+    assert states == [(holder, "idle in transaction", []), (waiter, "active", [holder])], listed
+    assert "select pg_advisory_lock(15)" in cluster.run("connections")
+
+    def findings() -> str:
+        doctor = [os.environ["BRECCIA"], "doctor", f"--server={cluster.directory}/0/admin.sock"]
+        return subprocess.run(doctor, capture_output=True, text=True, check=False).stdout
+
+    wait_until("doctor names the holder", lambda: f"connection {holder}" in findings())
+    cluster.run("connections", f"--cancel={waiter}")
+    with failing("57014"):
+        result.result(60)
+    result = waiting(b, "pg_advisory_lock(15)", c)
+    cluster.run("connections", f"--terminate={holder}")
+    result.result(60)
+    with failing("57P01"):
+        a.execute("commit")
 
 
 def check_exclusion(cluster: Cluster, *connections: Connection) -> None:

@@ -1,4 +1,18 @@
-"""Judges Breccia's answer against PostgreSQL's. Every tolerated difference has a name."""
+"""Judges Breccia's answer against PostgreSQL's. Every tolerated difference has a name.
+
+equal-numbers      0 for -0 from groups, `distinct`, `min`, `max` and ties; there also 1.0 for 1.00,
+                   if the query mixes scales
+summation-order    float sums and statistics that differ by at most 1e-12 of their value, or by 1e-11
+math-library       logarithms, powers and trigonometry of floats that agree to 1e-15
+first-failing-row  another error of class 22, if PostgreSQL gives it for one row of the table
+evaluation-order   an error that PostgreSQL gives for an operand alone, but never with `case`,
+                   `coalesce`, `and` or `or`
+declared-modifier  the type modifier that PostgreSQL reports for the prepared statement, before it is
+                   planned
+fewer-overloads    an untyped argument of `trunc` or `unnest`, which PostgreSQL finds ambiguous because
+                   it has more types
+two-faults         either error for a literal that is both malformed and out of range
+"""
 
 import math
 import re

@@ -15,6 +15,7 @@ use crate::commands::changes::ChangesArgs;
 use crate::commands::check::CheckArgs;
 use crate::commands::compact::CompactArgs;
 use crate::commands::completions::CompletionsArgs;
+use crate::commands::connections::ConnectionsArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::function::FnArgs;
 use crate::commands::index::IndexArgs;
@@ -68,6 +69,8 @@ pub(crate) enum Command {
     Stats(StatsArgs),
     /// List the latest slow requests, and what they waited for
     Slow(SlowArgs),
+    /// List the PostgreSQL connections and whom they wait for, or interrupt one
+    Connections(ConnectionsArgs),
     /// Free the disk space of a table's deleted, expired and overwritten rows now
     Compact(CompactArgs),
     /// Move all shards off a node, so that you can remove it

@@ -7,7 +7,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Read and write rows", &["table", "put", "get", "del", "cas", "merge", "scan", "history"]),
     ("Query and move data", &["sql", "index", "reduce", "import", "export", "changes"]),
     ("Run your own code", &["new", "service", "calls", "fn"]),
-    ("Inspect a cluster", &["doctor", "status", "nodes", "shards", "stats", "slow"]),
+    ("Inspect a cluster", &["doctor", "status", "nodes", "shards", "stats", "slow", "connections"]),
     (
         "Maintain a cluster",
         &[

@@ -11,8 +11,8 @@ use clap::{CommandFactory, FromArgMatches};
 use crate::args::{Cli, Command};
 use crate::commands::{
     access, backup, balance, bench, calls, cert, changes, check, cluster, compact, completions,
-    export, function, index, login, maintenance, manual, new, operate, plan, probe, recover,
-    reduce, rows, scan, service, slow, split, sql, stats, step_down, table, upgrade,
+    connections, export, function, index, login, maintenance, manual, new, operate, plan, probe,
+    recover, reduce, rows, scan, service, slow, split, sql, stats, step_down, table, upgrade,
 };
 use crate::serve::sample::{Sample, Samples};
 use crate::serve::{self, dev};
@@ -115,6 +115,7 @@ impl Program {
             Command::Replicas(args) => wait(operate::replicas(args)),
             Command::Stats(args) => wait(stats::run(args)),
             Command::Slow(args) => wait(slow::run(args)),
+            Command::Connections(args) => wait(connections::run(args)),
             Command::Compact(args) => wait(compact::run(args)),
             Command::Split(args) => wait(split::run(args)),
             Command::Balance(args) => wait(balance::run(args)),

@@ -6,8 +6,9 @@ use crate::request::Request;
 use crate::service::{Call, Repeats, Sets};
 
 pub use breccia_api::v1::{
-    BusyKey, BusyKeysRequest, BusyKeysResponse, CompactRequest, CompactResponse, CompactedReplica,
-    Contents, LargeKey, MissingPart, ShardContents, SlowRequest, SlowRequestsRequest,
+    BusyKey, BusyKeysRequest, BusyKeysResponse, ClientConnection, CompactRequest, CompactResponse,
+    CompactedReplica, ConnectionsRequest, ConnectionsResponse, Contents, InterruptRequest,
+    InterruptResponse, LargeKey, MissingPart, ShardContents, SlowRequest, SlowRequestsRequest,
     SlowRequestsResponse, StageTime, StatsRequest, StatsResponse, TableStats,
 };
 
@@ -36,6 +37,19 @@ impl Client {
         request: SlowRequestsRequest,
     ) -> Question<SlowRequestsRequest, SlowRequestsResponse> {
         Call::new(self, "/breccia.v1.Statistics/Slow", None, request)
+    }
+
+    /// Lists the PostgreSQL connections of all nodes.
+    pub fn connections(&self) -> Question<ConnectionsRequest, ConnectionsResponse> {
+        Call::new(self, "/breccia.v1.Statistics/Connections", None, ConnectionsRequest {})
+    }
+
+    /// Cancels the statement of a PostgreSQL connection, or closes the connection.
+    pub fn interrupt(
+        &self,
+        request: InterruptRequest,
+    ) -> Request<Call<InterruptRequest, InterruptResponse, Sets>> {
+        Call::new(self, "/breccia.v1.Statistics/Interrupt", None, request)
     }
 
     /// Lists the keys with the most requests in this minute and the previous one, busiest first.

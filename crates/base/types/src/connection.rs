@@ -7,6 +7,23 @@ use serde::{Deserialize, Serialize};
 use crate::lock::LockQueues;
 use crate::{NodeId, Timestamp};
 
+/// A process id is positive. It combines one of this many node tags with a connection's number.
+const NODE_TAGS: u64 = 1 << 10;
+/// The bits of that number.
+pub const CONNECTION_BITS: u32 = 21;
+
+/// Returns the process id of the connection to a node that has this number.
+#[must_use]
+pub fn process_id(node: NodeId, number: i32) -> i32 {
+    (i32::try_from(node.get() % NODE_TAGS).unwrap_or_default() << CONNECTION_BITS) | number
+}
+
+/// Whether a process id may be from this node. Nodes whose ids differ by 1,024 look alike.
+#[must_use]
+pub fn names_node(id: i32, node: NodeId) -> bool {
+    id >> CONNECTION_BITS == process_id(node, 0) >> CONNECTION_BITS
+}
+
 /// A connection whose client has signed in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Connection {
@@ -48,6 +65,19 @@ pub enum ConnectionState {
     InTransaction,
     /// It waits for the rollback of a failed transaction.
     InFailedTransaction,
+}
+
+impl ConnectionState {
+    /// Returns the state as `pg_stat_activity` names it.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Active => "active",
+            Self::Idle => "idle",
+            Self::InTransaction => "idle in transaction",
+            Self::InFailedTransaction => "idle in transaction (aborted)",
+        }
+    }
 }
 
 /// The connections to a cluster.

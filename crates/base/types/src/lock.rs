@@ -112,6 +112,14 @@ impl LockQueues {
             .filter(|it| it.owner() != waiter.owner() && it.mode.conflicts_with(waiter.mode))
     }
 
+    /// Returns, for each waiting connection, the process ids of the holders that it waits for.
+    #[must_use]
+    pub fn blocking_holders(&self) -> BTreeMap<i32, BTreeSet<i32>> {
+        let holders = |waiter| self.blockers(waiter).take_while(|it| it.is_granted);
+        let waiters = self.iter().filter(|lock| !lock.is_granted);
+        waiters.map(|it| (it.process_id, holders(it).map(|it| it.process_id).collect())).collect()
+    }
+
     /// Returns the requests that must fail so that all others can be granted: in each cycle, the
     /// latest one whose connection holds a lock. Equal requests give the same result on any node.
     #[must_use]
@@ -205,5 +213,7 @@ mod tests {
         let blockers = |it| Vec::from_iter(queues.blockers(it).map(|lock| lock.process_id));
         let found = Vec::from_iter(waiters.map(|it| (it.process_id, blockers(it))));
         assert_eq!(found, [(1, vec![2]), (3, vec![1, 2, 1]), (4, vec![1, 3])]);
+        let holders = [(1, [2].into()), (3, [1, 2].into()), (4, BTreeSet::new())];
+        assert_eq!(queues.blocking_holders(), holders.into());
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod compact;
 pub(crate) mod completions;
+pub(crate) mod connections;
 pub(crate) mod export;
 pub(crate) mod function;
 pub(crate) mod index;

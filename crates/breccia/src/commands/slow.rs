@@ -73,14 +73,19 @@ fn cells(request: &SlowRequest) -> [String; 7] {
 }
 
 fn operation(request: &SlowRequest) -> String {
-    let text = request.statement.as_ref().unwrap_or(&request.operation);
-    let (shown, rest) = text.split_at(text.floor_char_boundary(STATEMENT_BYTES_MAX));
-    let shown = format!("{}{}", show(shown.as_bytes()), if rest.is_empty() { "" } else { "…" });
+    let shown = excerpt(request.statement.as_ref().unwrap_or(&request.operation));
     match (request.commands, &request.user) {
         (1, None) => shown,
         (1, Some(user)) => format!("{user}: {shown}"),
         (commands, _) => format!("{} ({commands} commands)", request.operation),
     }
+}
+
+/// Returns the beginning of a statement, on one line.
+pub(super) fn excerpt(statement: &str) -> String {
+    let line = Vec::from_iter(statement.split_whitespace()).join(" ");
+    let (shown, rest) = line.split_at(line.floor_char_boundary(STATEMENT_BYTES_MAX));
+    format!("{}{}", show(shown.as_bytes()), if rest.is_empty() { "" } else { "…" })
 }
 
 fn milliseconds(micros: u64) -> String {

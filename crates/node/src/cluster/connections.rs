@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_types::connection::{Connection, Connections, Signal};
+use breccia_types::connection::{Connection, Connections, Signal, names_node};
 use breccia_types::lock::Lock;
 use breccia_types::{Member, NodeId, RequestError, Right};
 use futures::future::{BoxFuture, join_all};
@@ -98,20 +98,20 @@ impl ClusterHandle {
         })
     }
 
-    /// Interrupts the connection to one of `nodes` that has a process id. Returns whether it exists.
+    /// Interrupts the connection that has a process id. Returns whether it exists.
     ///
     /// # Errors
     /// [`RequestError::NotPermitted`] unless the caller owns the connection or may `operate`, and
     /// [`RequestError::InvalidArgument`] if a node does not respond.
     pub fn signal_connection(
         &self,
-        nodes: Vec<NodeId>,
         process_id: i32,
         signal: Signal,
     ) -> BoxFuture<'_, Result<bool, RequestError>> {
         Box::pin(async move {
             let mut found = Vec::new();
-            for node in nodes {
+            let nodes = self.node.members().into_iter().map(|member| member.node);
+            for node in nodes.filter(|node| names_node(process_id, *node)) {
                 let listed =
                     self.ask_about_connections(node, ConnectionRequest::Find { process_id });
                 let (listed, _) = listed.await.map_err(|error| invalid(not_asked(node, &error)))?;

@@ -21,6 +21,7 @@ use crate::report::faults::{
     divergence_finding, link_findings, log_findings,
 };
 use crate::report::indexes::index_findings;
+use crate::report::locks::lock_findings;
 use crate::report::maintenance::maintenance_findings;
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::passes::pass_findings;
@@ -94,7 +95,11 @@ impl ReportsHandle {
             );
             findings.extend(setting_findings(&overview, &state));
             findings.extend(self.service_findings(&overview).await);
-            findings.extend(transaction_findings(&self.node, &overview).await);
+            let (transactions, locks) = tokio::join!(
+                transaction_findings(&self.node, &overview),
+                lock_findings(&self.node)
+            );
+            findings.extend(transactions.into_iter().chain(locks));
             let (splits, space) =
                 tokio::join!(self.node.splits().split_findings(), space_findings(&self.node));
             findings.extend(splits.into_iter().chain(space));

@@ -6,6 +6,7 @@ pub(crate) mod certificates;
 pub mod doctor;
 mod faults;
 mod indexes;
+mod locks;
 mod maintenance;
 pub(crate) mod methods;
 mod overdue;

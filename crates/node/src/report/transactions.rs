@@ -57,8 +57,8 @@ fn finding(overview: &ClusterOverview, overdue: Overdue) -> Finding {
                 "committed transaction {attempt}{others} at least {seconds} s ago, but another \
                  shard has not confirmed its part"
             ),
-            "make sure that every shard has a leader and accepts writes; queries and \
-             backups fail until then"
+            "make sure that every shard has a leader and accepts writes; queries of its rows \
+             fail until then"
                 .to_owned(),
         ),
         OverdueItem::Wait => warning(

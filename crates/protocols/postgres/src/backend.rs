@@ -47,8 +47,8 @@ pub trait Backend: Send + Sync {
     /// 57P03 if the node is not ready, or 28P01 if the password is wrong.
     fn sign_in<'a>(&'a self, login: Login<'a>) -> BoxFuture<'a, Result<Option<Arc<dyn Database>>>>;
 
-    /// Passes a key to [`Front::cancel`](crate::Front::cancel) on the other nodes that it
-    /// [names](CancelKey::names_node).
+    /// Passes a key to [`Front::cancel`](crate::Front::cancel) on the other nodes that its
+    /// process id names.
     fn forward_cancel(&self, key: CancelKey) -> BoxFuture<'_, ()>;
 }
 

@@ -6,13 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Context;
 
-use breccia_types::connection::{Connection, Signal};
+use breccia_types::NodeId;
+use breccia_types::connection::{CONNECTION_BITS, Connection, Signal, process_id};
 use futures::task::AtomicWaker;
 use parking_lot::{Mutex, MutexGuard};
-
-/// A process id is positive. It combines one of this many node tags with a connection's number.
-const NODE_TAGS: u64 = 1 << 10;
-const CONNECTION_BITS: u32 = 21;
 
 /// Identifies a connection, and proves the right to cancel its statements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,18 +18,6 @@ pub struct CancelKey {
     pub process_id: i32,
     /// A random number that only the client knows.
     pub secret: i32,
-}
-
-impl CancelKey {
-    /// Whether the key may be from this node. Nodes whose ids differ by 1,024 look alike.
-    #[must_use]
-    pub fn names_node(self, node_id: u64) -> bool {
-        self.process_id >> CONNECTION_BITS == node_tag(node_id)
-    }
-}
-
-fn node_tag(node_id: u64) -> i32 {
-    i32::try_from(node_id % NODE_TAGS).unwrap_or_default()
 }
 
 /// The connections of a node, by process id.
@@ -70,7 +55,7 @@ impl CancelRegistry {
     pub(crate) fn register(&self, node_id: u64) -> CancelListener {
         loop {
             let number = rand::random_range(1..1 << CONNECTION_BITS);
-            let process_id = (node_tag(node_id) << CONNECTION_BITS) | number;
+            let process_id = process_id(NodeId::new(node_id), number);
             if let Entry::Vacant(entry) = self.0.lock().entry(process_id) {
                 let signal = entry.insert(Arc::new(Registered {
                     key: CancelKey { process_id, secret: rand::random() },

@@ -9,6 +9,7 @@ const { execFile } = require('node:child_process');
 const { once } = require('node:events');
 const fs = require('node:fs');
 const http = require('node:http');
+const net = require('node:net');
 const path = require('node:path');
 const { promisify } = require('node:util');
 
@@ -273,6 +274,31 @@ const steps = {
       .locator('.facts', { hasText: /Largest tablepages.*Busiest keyshoe.*Last backup\d+ \w+ ago/ })
       .waitFor();
     await visit.inspect('overview');
+  },
+
+  async 'lists an idle transaction, and terminates it'(visit) {
+    const [host, port] = nodes[1].postgres.split(':');
+    const client = net.connect(Number(port), host).resume();
+    for (const [kind, text] of [
+      ['', '\0\x03\0\0user\0anna\0database\0breccia\0\0'],
+      ['p', `${PASSWORD}\0`],
+      ['Q', `begin; /* ${HOSTILE} */\0`],
+    ]) {
+      const length = Buffer.alloc(4);
+      length.writeUInt32BE(Buffer.byteLength(text) + 4);
+      client.write(Buffer.concat([Buffer.from(kind), length, Buffer.from(text)]));
+    }
+    const closed = once(client, 'close');
+    await visit.follow('Slow and busy');
+    const row = visit.page.getByRole('group', { name: 'PostgreSQL connections' }).locator('tbody tr');
+    await row.filter({ hasText: 'idle in transaction' }).filter({ hasText: HOSTILE }).waitFor();
+    await visit.inspect('connections');
+    const id = await row.locator('td, th').first().textContent();
+    await visit.press('Terminate…');
+    await visit.page.getByLabel('to confirm').fill(id);
+    await visit.page.keyboard.press('Enter');
+    await closed;
+    await visit.sees('0 connections in all');
   },
 
   async 'changes nothing for a page of another origin'({ page }) {

@@ -20,7 +20,7 @@ const nodes = [];
 
 async function startNode(...options) {
   const data = `n${nodes.length}`;
-  const anywhere = ['http', 'resp', 'peer'].flatMap((port) => [`--${port}`, '127.0.0.1:0']);
+  const anywhere = ['http', 'resp', 'peer', 'postgres'].flatMap((port) => [`--${port}`, '127.0.0.1:0']);
   const settings = [
     '--memory',
     '512MiB',

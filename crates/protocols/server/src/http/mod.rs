@@ -20,6 +20,7 @@ mod starting;
 mod admin;
 mod backups;
 mod changes;
+mod clients;
 mod command;
 mod consistency;
 mod importer;

@@ -7,7 +7,7 @@ use breccia_node::{Credentials, Identity, LocalConnections, Node};
 use breccia_postgres::{Backend, CancelKey, Database, Front, Login};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_sql::Sql;
-use breccia_types::connection::{Connection, Signal};
+use breccia_types::connection::{Connection, Signal, names_node};
 use breccia_types::{AccessMode, RequestError};
 use futures::future::BoxFuture;
 use tokio::time::timeout;
@@ -87,7 +87,7 @@ impl Backend for NodeBackend {
     fn forward_cancel(&self, key: CancelKey) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             for member in self.node.members() {
-                if member.node != self.node.id() && key.names_node(member.node.get()) {
+                if member.node != self.node.id() && names_node(key.process_id, member.node) {
                     self.node.cluster().forward_cancel(member.node, pack(key)).await;
                 }
             }

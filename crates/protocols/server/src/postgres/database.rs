@@ -8,8 +8,8 @@ use breccia_activity::{Source, Subject, trace};
 use breccia_node::passes::PassRequest;
 use breccia_node::{AdvisoryLocks, Consistency, Node, StatementId};
 use breccia_postgres::{
-    CancelKey, CatalogFuture, Change, Database, Login, QueryEvent, QueryMode, QueryOptions,
-    Results, StatementRecord, WriteRequest,
+    CatalogFuture, Change, Database, Login, QueryEvent, QueryMode, QueryOptions, Results,
+    StatementRecord, WriteRequest,
 };
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::reading::Reader;
@@ -208,10 +208,7 @@ impl Database for NodeDatabase {
     }
 
     fn signal(&self, process_id: i32, signal: Signal) -> BoxFuture<'_, Result<bool>> {
-        let key = CancelKey { process_id, secret: 0 };
-        let members = self.node.members().into_iter().map(|member| member.node);
-        let nodes = members.filter(|node| key.names_node(node.get())).collect();
-        let signaling = self.node.cluster().signal_connection(nodes, process_id, signal);
+        let signaling = self.node.cluster().signal_connection(process_id, signal);
         Box::pin(signaling.map_err(|error| match error {
             RequestError::InvalidArgument { reason, .. } => {
                 Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, reason)

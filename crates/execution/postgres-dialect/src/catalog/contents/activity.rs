@@ -73,13 +73,7 @@ fn describe(scope: &Scope<'_>, connection: &Connection, awaits_lock: bool, rows:
     rows.set("query_start", time(connection.statement_started_at));
     rows.set("state_change", time(Some(connection.state_changed_at)));
     rows.set("query", connection.statement.as_deref().unwrap_or("<insufficient privilege>"));
-    let state = match connection.state {
-        ConnectionState::Active => "active",
-        ConnectionState::Idle => "idle",
-        ConnectionState::InTransaction => "idle in transaction",
-        ConnectionState::InFailedTransaction => "idle in transaction (aborted)",
-    };
-    rows.set("state", state);
+    rows.set("state", connection.state.name());
     if connection.state != ConnectionState::Active {
         rows.set("wait_event_type", "Client").set("wait_event", "ClientRead");
     } else if awaits_lock {

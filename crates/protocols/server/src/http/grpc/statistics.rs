@@ -6,7 +6,7 @@ use breccia_types::RequestError;
 use tonic::Request;
 
 use crate::http::app::App;
-use crate::http::statistics;
+use crate::http::{clients, statistics};
 
 type Result<T> = std::result::Result<T, RequestError>;
 
@@ -16,6 +16,8 @@ impl Statistics for App {
         compact [Operate]: v1::CompactRequest => v1::CompactResponse,
         slow [Observe]: v1::SlowRequestsRequest => v1::SlowRequestsResponse,
         busy [Observe]: v1::BusyKeysRequest => v1::BusyKeysResponse,
+        connections [Observe]: v1::ConnectionsRequest => v1::ConnectionsResponse,
+        interrupt [Operate]: v1::InterruptRequest => v1::InterruptResponse,
     }
 }
 
@@ -36,4 +38,18 @@ async fn slow(
 
 async fn busy(app: App, request: Request<v1::BusyKeysRequest>) -> Result<v1::BusyKeysResponse> {
     statistics::busy(&app, request.into_inner()).await
+}
+
+async fn connections(
+    app: App,
+    _: Request<v1::ConnectionsRequest>,
+) -> Result<v1::ConnectionsResponse> {
+    clients::list(&app).await
+}
+
+async fn interrupt(
+    app: App,
+    request: Request<v1::InterruptRequest>,
+) -> Result<v1::InterruptResponse> {
+    clients::interrupt(&app, request.into_inner()).await
 }

@@ -7,6 +7,7 @@ mod admin;
 mod backups;
 mod batch;
 mod changes;
+mod clients;
 mod events;
 mod extract;
 #[cfg(feature = "functions")]

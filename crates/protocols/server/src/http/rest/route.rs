@@ -11,8 +11,8 @@ use tonic::Status;
 #[cfg(feature = "functions")]
 use super::functions;
 use super::{
-    admin, backups, batch, changes, history, import, indexes, members, methods, openapi, pages,
-    reduce, replacement, rows, scan, service_admin, statistics, tables, transactions, users,
+    admin, backups, batch, changes, clients, history, import, indexes, members, methods, openapi,
+    pages, reduce, replacement, rows, scan, service_admin, statistics, tables, transactions, users,
 };
 #[cfg(feature = "sql")]
 use super::{sql, statements};
@@ -136,6 +136,8 @@ fn operator_routes() -> Vec<Route> {
         Route::at("/v1/slow").get(Observe, statistics::slow),
         Route::at("/v1/busy").get(Observe, statistics::busy),
         Route::at("/v1/traffic").get(Observe, statistics::traffic),
+        Route::at("/v1/connections").get(Observe, clients::list),
+        Route::at("/v1/connections/{id}/interrupt").post(Operate, clients::interrupt),
         Route::at("/v1/status").get(Observe, admin::status),
         Route::at("/v1/nodes").get(None, admin::nodes),
         Route::at("/v1/nodes/{node}").put(Operate, admin::mark),
