@@ -139,6 +139,9 @@ def check_operators(cluster: Cluster, a: Connection, b: Connection, c: Connectio
     cluster.run("connections", f"--cancel={waiter}")
     with failing("57014"):
         result.result(60)
+    slow = json.loads(cluster.run("slow", "--json", "--limit=1000"))["requests"]
+    statement = "select pg_advisory_lock(?)"
+    assert next(it for it in slow if it["statement"] == statement)["stages"][0]["stage"] == "lock"
     result = waiting(b, "pg_advisory_lock(15)", c)
     cluster.run("connections", f"--terminate={holder}")
     result.result(60)

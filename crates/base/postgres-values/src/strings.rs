@@ -3,6 +3,7 @@
 mod bytes;
 mod format;
 mod functions;
+mod hashes;
 mod keywords;
 mod like;
 mod regexp;
@@ -17,6 +18,7 @@ pub(crate) const ROUTINES: &[&[Routine]] = &[
     functions::ROUTINES,
     bytes::ROUTINES,
     format::ROUTINES,
+    hashes::ROUTINES,
     keywords::ROUTINES,
     like::ROUTINES,
     regexp::ROUTINES,

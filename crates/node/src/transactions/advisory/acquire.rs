@@ -194,6 +194,8 @@ async fn probe(node: Node, claim: Claim, waits: bool) -> Result<ClaimState, Requ
             Ok(Answer::Claim { state: ClaimState::Void }) => break,
             Ok(Answer::Claim { state }) => return Ok(state),
             _ if misses >= MISSES_MIN && began.elapsed() >= SILENCE_MIN => break,
+            // A restored backup has the claims of another cluster's nodes.
+            _ if node.members().iter().all(|member| member.node != claim.node) => break,
             _ => {}
         }
         let stored = rows::read(&node, &rows::epoch_key(claim.node)).await?;

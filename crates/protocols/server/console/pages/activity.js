@@ -17,7 +17,7 @@ const STAGES = {
   forward: 'the node that leads the shard',
   retry: 'the shard to get a leader',
   service: 'the method of the service',
-  lock: 'rows that a transaction had locked',
+  lock: 'locked rows or an advisory lock',
   other: 'processing, memory or the client',
 };
 export const reasonOf = (stage = 'other') => STAGES[/** @type {keyof STAGES} */ (stage)] ?? stage;

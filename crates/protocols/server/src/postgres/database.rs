@@ -45,6 +45,8 @@ pub(crate) struct NodeDatabase {
     statements: Statements,
     transaction: Mutex<Option<Arc<Transaction>>>,
     locks: AdvisoryLocks,
+    /// When the current statement began to take a lock and, unless it failed, when it got it.
+    lock_wait: Mutex<Option<(Instant, Option<Instant>)>>,
     id: Option<StatementId>,
     pass: Option<PassRequest>,
     user: String,
@@ -70,6 +72,7 @@ impl NodeDatabase {
             statements: Statements::new(node.clone(), sql),
             transaction: Mutex::default(),
             locks: AdvisoryLocks::new(&node),
+            lock_wait: Mutex::default(),
             id: None,
             pass: None,
             node,
@@ -223,7 +226,13 @@ impl Database for NodeDatabase {
         call: LockCall,
         timeout: Option<Duration>,
     ) -> BoxFuture<'_, Result<bool>> {
-        Box::pin(self.locks.call(process_id, call, timeout).map_err(error_of_lock))
+        Box::pin(async move {
+            let began = self.lock_wait.lock().map_or_else(Instant::now, |(began, _)| began);
+            *self.lock_wait.lock() = Some((began, None));
+            let result = self.locks.call(process_id, call, timeout).await.map_err(error_of_lock)?;
+            *self.lock_wait.lock() = Some((began, Some(Instant::now())));
+            Ok(result)
+        })
     }
 
     fn lock_mark(&self) -> usize {
@@ -379,6 +388,10 @@ impl Database for NodeDatabase {
 
     /// The node has already written any refusal to the audit log.
     fn record(&self, statement: &StatementRecord<'_>) {
+        // Locks are taken on worker threads, which have no trace.
+        if let Some((began, ended)) = self.lock_wait.lock().take() {
+            trace::on_waited_for_lock(began, ended.unwrap_or_else(Instant::now));
+        }
         let activity = self.node.activity();
         trace::finish(|trace| {
             let describe = |_| Some(trace.subject().unwrap_or(Subject::EMPTY));
