@@ -104,7 +104,7 @@ impl Node {
     /// once, rejects new writes, lets pending writes finish, and flushes all data to disk.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.inner.transactions.advisory.resign(self).await;
+            self.inner.transactions.advisory.resign(&crate::requests::advisory::host(self)).await;
             self.inner.transactions.coordinators.drain().await;
             if tokio::time::timeout(HAND_OVER_WITHIN, self.cluster().hand_over()).await.is_err() {
                 tracing::info!(

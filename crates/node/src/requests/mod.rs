@@ -1,5 +1,6 @@
 //! Request handling: reads, writes, scans, reductions, route methods, functions and tables.
 
+pub(crate) mod advisory;
 pub(crate) mod check;
 mod columns;
 mod disabled;

@@ -290,7 +290,7 @@ const steps = {
     }
     const closed = once(client, 'close');
     await visit.follow('Slow and busy');
-    const row = visit.page.getByRole('group', { name: 'PostgreSQL connections' }).locator('tbody tr');
+    const row = visit.page.getByRole('group', { name: 'Connections', exact: true }).locator('tbody tr');
     await row.filter({ hasText: 'idle in transaction' }).filter({ hasText: HOSTILE }).waitFor();
     await visit.inspect('connections');
     const id = await row.locator('td, th').first().textContent();
@@ -298,7 +298,7 @@ const steps = {
     await visit.page.getByLabel('to confirm').fill(id);
     await visit.page.keyboard.press('Enter');
     await closed;
-    await visit.sees('0 connections in all');
+    await visit.sees('0 open;');
   },
 
   async 'changes nothing for a page of another origin'({ page }) {

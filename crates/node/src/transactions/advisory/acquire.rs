@@ -1,6 +1,7 @@
 //! Adds a claim to the queue of a lock, and waits until the conflicting ones before it have ended.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_types::limits::LOCK_QUEUE_MAX;
@@ -9,11 +10,9 @@ use breccia_types::{RequestError, Timestamp};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::LockError;
 use super::registry::{ClaimState, Epoch, PROBE_WAIT, Probe};
 use super::rows::{self, Claim};
-use crate::Node;
-use crate::cluster::control::{Answer, Ask};
+use super::{Host, LockError};
 
 /// A node loses its locks once it has missed this many probes in a row, over at least this time.
 const MISSES_MIN: u32 = 3;
@@ -34,7 +33,7 @@ pub(super) struct Wish {
 
 /// A claim of this node, which ends when this is dropped.
 pub(super) struct Ticket {
-    node: Node,
+    node: Host,
     runtime: Handle,
     epoch: Epoch,
     lock: Lock,
@@ -43,8 +42,8 @@ pub(super) struct Ticket {
 
 impl Ticket {
     /// Returns `None` if the lock is taken and the wish does not wait.
-    pub(super) async fn acquire(node: &Node, wish: Wish) -> Result<Option<Self>, LockError> {
-        let registry = &node.inner.transactions.advisory;
+    pub(super) async fn acquire(node: &Host, wish: Wish) -> Result<Option<Self>, LockError> {
+        let registry = &node.handle().advisory;
         let epoch = registry.join_epoch(node).await?;
         let lock = Lock {
             token: rand::random(),
@@ -52,12 +51,13 @@ impl Ticket {
             process_id: wish.process_id,
             key: wish.key,
             mode: wish.mode,
-            since: node.clock().now(),
+            since: node.handle().cluster.clock.now(),
             is_granted: false,
         };
         let deadlocked = registry.add(node, epoch, lock)?;
         let runtime = Handle::current();
-        let mut ticket = Self { node: node.clone(), runtime, epoch, lock, may_be_stored: false };
+        let mut ticket =
+            Self { node: Arc::clone(node), runtime, epoch, lock, may_be_stored: false };
         let mut deadline = None;
         let mut ended = None;
         while let Some(blocker) = ticket.advance(&wish, ended).await? {
@@ -120,7 +120,7 @@ impl Ticket {
         let blocker = wish.blocker(&claims, position);
         if let Some(stored) = claims.get(position).filter(|it| it.token == own.token) {
             self.lock = Lock { since: stored.since, is_granted: blocker.is_none(), ..self.lock };
-            self.node.inner.transactions.advisory.note_queued(self.lock);
+            self.node.handle().advisory.note_queued(self.lock);
         } else if wish.waits || blocker.is_none() {
             // Only a probe can make room in a queue that is full of ended claims.
             let first = claims.first().copied().filter(|_| ended.is_none());
@@ -139,9 +139,9 @@ impl Drop for Ticket {
     /// Other nodes learn of the end by their probes. The row is only tidied.
     fn drop(&mut self) {
         let Lock { key, token, .. } = self.lock;
-        self.node.inner.transactions.advisory.remove(token);
+        self.node.handle().advisory.remove(token);
         if self.may_be_stored {
-            let node = self.node.clone();
+            let node = Arc::clone(&self.node);
             self.runtime.spawn(async move {
                 let remove = |claims: &mut Vec<Claim>| claims.retain(|it| it.token != token);
                 if let Err(error) = rows::update_queue(&node, key, remove).await {
@@ -173,10 +173,10 @@ impl Wish {
 }
 
 /// Returns the state of a claim, and waits for its end if `waits` is set.
-async fn outcome_of(node: &Node, claim: Claim, waits: bool) -> Result<ClaimState, RequestError> {
+async fn outcome_of(node: &Host, claim: Claim, waits: bool) -> Result<ClaimState, RequestError> {
     loop {
         // The task outlives a waiter whose timeout is too short to notice a silent node.
-        let probing = tokio::spawn(probe(node.clone(), claim, waits));
+        let probing = tokio::spawn(probe(Arc::clone(node), claim, waits));
         let state = probing.await.map_err(RequestError::internal)??;
         if state != ClaimState::Open || !waits {
             return Ok(state);
@@ -186,16 +186,16 @@ async fn outcome_of(node: &Node, claim: Claim, waits: bool) -> Result<ClaimState
 
 /// Asks a claim's node until it responds. A node that stays silent loses its epoch, and no commit of
 /// an epoch follows the result [`ClaimState::Void`].
-async fn probe(node: Node, claim: Claim, waits: bool) -> Result<ClaimState, RequestError> {
+async fn probe(node: Host, claim: Claim, waits: bool) -> Result<ClaimState, RequestError> {
     let probe = Probe { epoch: claim.epoch, token: claim.token, waits };
     let began = Instant::now();
     for misses in 1.. {
-        match node.cluster().ask_node(claim.node, Ask::Claim { probe }, PROBE_TIMEOUT).await {
-            Ok(Answer::Claim { state: ClaimState::Void }) => break,
-            Ok(Answer::Claim { state }) => return Ok(state),
+        match node.probe(claim.node, probe, PROBE_TIMEOUT).await {
+            Some(ClaimState::Void) => break,
+            Some(state) => return Ok(state),
             _ if misses >= MISSES_MIN && began.elapsed() >= SILENCE_MIN => break,
             // A restored backup has the claims of another cluster's nodes.
-            _ if node.members().iter().all(|member| member.node != claim.node) => break,
+            _ if !node.members().contains(&claim.node) => break,
             _ => {}
         }
         let stored = rows::read(&node, &rows::epoch_key(claim.node)).await?;

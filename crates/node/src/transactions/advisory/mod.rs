@@ -12,21 +12,60 @@ mod tests;
 mod watch;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_types::RequestError;
+use breccia_types::kv::Row;
 use breccia_types::limits::CONNECTION_LOCKS_MAX;
-use breccia_types::lock::{LockCall, LockKey, LockMode};
+use breccia_types::lock::{Lock, LockCall, LockKey, LockMode};
+use breccia_types::{NodeId, RequestError, Table};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use self::acquire::{Ticket, Wish};
 pub(crate) use self::registry::{ClaimState, Probe, Registry};
-use crate::{Identity, Node, RequestContext};
+use super::Handle;
+use crate::base::context::RequestContext;
+
+pub(crate) type Host = Arc<dyn LockHost>;
+
+/// The node on which connections take locks, with full permissions.
+pub(crate) trait LockHost: Send + Sync {
+    fn id(&self) -> NodeId;
+
+    fn handle(&self) -> &Handle;
+
+    fn members(&self) -> Vec<NodeId>;
+
+    fn is_closing(&self) -> bool;
+
+    /// Fails until all nodes know the table of locks.
+    fn check_available(&self) -> BoxFuture<'_, Result<(), RequestError>>;
+
+    fn get<'a>(
+        &'a self,
+        table: &'a Table,
+        key: &'a [u8],
+    ) -> BoxFuture<'a, Result<Option<Row>, RequestError>>;
+
+    /// Returns `None` if the node does not respond in time.
+    fn probe(
+        &self,
+        to: NodeId,
+        probe: Probe,
+        within: Duration,
+    ) -> BoxFuture<'_, Option<ClaimState>>;
+
+    /// Returns no locks if the node does not respond in time.
+    fn locks_of(&self, node: NodeId, within: Duration) -> BoxFuture<'_, Vec<Lock>>;
+
+    /// Closes a connection to this node that has lost its locks.
+    fn evict(&self, process_id: i32);
+}
 
 /// The advisory locks of one connection, which end when this is dropped.
 pub struct AdvisoryLocks {
-    node: Node,
+    node: Host,
     state: Mutex<State>,
 }
 
@@ -67,10 +106,8 @@ struct Held {
 }
 
 impl AdvisoryLocks {
-    /// Creates an empty set of locks.
-    #[must_use]
-    pub fn new(node: &Node) -> Self {
-        Self { node: node.asked_by(Identity::Internal), state: Mutex::default() }
+    pub(crate) fn on(node: Host) -> Self {
+        Self { node, state: Mutex::default() }
     }
 
     /// Runs a call, and returns whether it has taken or released a lock. A call that fails or is

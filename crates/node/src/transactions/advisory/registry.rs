@@ -5,7 +5,6 @@ use std::num::NonZeroU16;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use breccia_types::connection::Signal;
 use breccia_types::limits::NODE_LOCKS_MAX;
 use breccia_types::lock::Lock;
 use breccia_types::{NodeId, RequestError, Slot};
@@ -15,9 +14,8 @@ use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::{LockError, rows, watch};
+use super::{Host, LockError, LockHost, rows, watch};
 use crate::transactions::TableStep;
-use crate::{Identity, LocalConnections, Node};
 
 /// How long a node may wait for a claim to end before it responds to a probe.
 pub(super) const PROBE_WAIT: Duration = Duration::from_secs(1);
@@ -39,7 +37,7 @@ struct State {
     generation: u16,
     claims: HashMap<u64, Entry>,
     is_watched: bool,
-    connections: Option<Weak<dyn LocalConnections>>,
+    host: Option<Weak<dyn LockHost>>,
 }
 
 /// Ends the epoch when it is dropped, unless the outcome of its commit is known by then. Otherwise
@@ -121,7 +119,7 @@ impl Registry {
     }
 
     /// Returns the present epoch, or starts one, which also ends that of an earlier process.
-    pub(super) async fn join_epoch(&self, node: &Node) -> Result<Epoch, RequestError> {
+    pub(super) async fn join_epoch(&self, node: &Host) -> Result<Epoch, RequestError> {
         let _starting = self.starting.lock().await;
         if let Some(epoch) = self.epoch() {
             let is_watched = self.state.lock().is_watched;
@@ -129,7 +127,7 @@ impl Registry {
                 return Ok(epoch);
             }
         }
-        node.cluster().check_sql_available().await?;
+        node.check_available().await?;
         let id = rand::random();
         let bans = watch::bans(node);
         rows::update(node, rows::epoch_key(node.id()), |_| Ok(Some(rows::epoch_value(id)))).await?;
@@ -147,18 +145,16 @@ impl Registry {
             return;
         }
         tracing::warn!(locks = state.claims.len(), "this node has lost its advisory locks");
-        let Some(connections) = state.connections.as_ref().and_then(Weak::upgrade) else { return };
+        let Some(host) = state.host.as_ref().and_then(Weak::upgrade) else { return };
         for entry in state.claims.values() {
-            connections.signal(entry.lock.process_id, Signal::Evict);
+            host.evict(entry.lock.process_id);
         }
     }
 
     /// Ends the epoch of a stopping node, so that others need not wait for its silence.
-    pub(crate) async fn resign(&self, node: &Node) {
+    pub(crate) async fn resign(&self, node: &Host) {
         let Some(epoch) = self.epoch() else { return };
-        let node = node.asked_by(Identity::Internal);
-        let _best_effort =
-            timeout(RESIGN_WITHIN, rows::end_epoch(&node, node.id(), epoch.id)).await;
+        let _best_effort = timeout(RESIGN_WITHIN, rows::end_epoch(node, node.id(), epoch.id)).await;
         self.state.lock().epoch = None;
     }
 
@@ -175,7 +171,7 @@ impl Registry {
     /// Adds a claim. Returns the token that is canceled if it is in a deadlock.
     pub(super) fn add(
         &self,
-        node: &Node,
+        node: &Host,
         epoch: Epoch,
         lock: Lock,
     ) -> Result<CancellationToken, LockError> {
@@ -190,8 +186,8 @@ impl Registry {
         let entry = Entry { lock, is_queued: false, ended, deadlocked: deadlocked.clone() };
         state.claims.insert(lock.token, entry);
         if !std::mem::replace(&mut state.is_watched, true) {
-            state.connections = node.local_connections().as_ref().map(Arc::downgrade);
-            tokio::spawn(watch::run(node.clone()));
+            state.host = Some(Arc::downgrade(node));
+            tokio::spawn(watch::run(Arc::clone(node)));
         }
         Ok(deadlocked)
     }

@@ -12,7 +12,7 @@ use breccia_types::{NodeId, Partition, RequestError, Table, TableOptions, Timest
 use bytes::Bytes;
 use tokio::time::timeout_at;
 
-use crate::Node;
+use super::Host;
 use crate::base::context;
 use crate::transactions::TableStep;
 use crate::transactions::unique::Retries;
@@ -82,18 +82,18 @@ pub(super) fn decode(value: Option<Bytes>) -> Result<Vec<Claim>, DecodeError> {
     from.finish().map(|()| claims)
 }
 
-pub(super) async fn read(node: &Node, key: &[u8]) -> Result<Option<Bytes>, RequestError> {
+pub(super) async fn read(node: &Host, key: &[u8]) -> Result<Option<Bytes>, RequestError> {
     Ok(node.get(&TABLE, key).await?.map(|row| row.value))
 }
 
 /// Replaces a row until `change` has nothing left to do, or until a replacement has succeeded. A
 /// write with an unknown outcome may take effect later, if the row has the same value again.
 pub(super) async fn update(
-    node: &Node,
+    node: &Host,
     key: Bytes,
     mut change: impl FnMut(Option<Bytes>) -> Result<Option<Bytes>, RequestError> + Send,
 ) -> Result<(), RequestError> {
-    let handle = &node.inner.transactions;
+    let handle = node.handle();
     let deadline = context::write_deadline();
     // The requests of one node take turns, so that only those of different nodes can conflict.
     let turn = handle.advisory.turn(slot_of(Partition::WholeKey, &key));
@@ -117,7 +117,7 @@ pub(super) async fn update(
 
 /// Changes the queue of a lock, and returns it as it was at some moment during the call.
 pub(super) async fn update_queue(
-    node: &Node,
+    node: &Host,
     key: LockKey,
     mut change: impl FnMut(&mut Vec<Claim>) + Send,
 ) -> Result<Vec<Claim>, RequestError> {
@@ -131,7 +131,7 @@ pub(super) async fn update_queue(
 }
 
 /// Makes all claims of an epoch void, and keeps its connections from committing.
-pub(super) async fn end_epoch(node: &Node, of: NodeId, epoch: u64) -> Result<(), RequestError> {
+pub(super) async fn end_epoch(node: &Host, of: NodeId, epoch: u64) -> Result<(), RequestError> {
     // Deleting the row would let a delayed copy of the write that has started the epoch revive it.
     let end = |it| if it == epoch_value(epoch) { epoch_value(rand::random()) } else { it };
     update(node, epoch_key(of), |old| Ok(old.map(end))).await

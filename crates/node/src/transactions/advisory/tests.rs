@@ -1,14 +1,13 @@
 //! The stored form of queues, and the fence of commits.
 
-use std::sync::Arc;
-
 use breccia_types::transaction::Step;
-use breccia_types::{NodeId, TableOptions, Timestamp};
+use breccia_types::{TableOptions, Timestamp};
 
 use super::rows::Claim;
 use super::*;
-use crate::NodeConfig;
+use crate::requests::advisory::host;
 use crate::transactions::TableStep;
+use crate::{Node, NodeConfig};
 
 const KEY: LockKey = LockKey { bits: 7, is_pair: false };
 const LOCK: LockCall =
@@ -42,7 +41,7 @@ async fn a_commit_fails_if_the_locks_are_lost_after_they_were_confirmed() {
     commit().await.expect("commits");
 
     let epoch = node.inner.transactions.advisory.epoch().expect("an epoch");
-    rows::end_epoch(&node, node.id(), epoch.id).await.expect("ends");
+    rows::end_epoch(&host(&node), node.id(), epoch.id).await.expect("ends");
     assert!(matches!(commit().await, Err(RequestError::GuardFailed { .. })));
     assert_eq!(locks.fence().await, Err(LockError::Lost));
     // The next holder has another epoch, which is of no use to the former one.
@@ -63,8 +62,8 @@ async fn a_commit_with_an_unknown_outcome_ends_the_epoch_and_an_idle_node_starts
     assert_eq!(locks.fence().await, Err(LockError::Lost));
     drop(locks);
 
-    let epoch = registry.join_epoch(&node.asked_by(Identity::Internal)).await.expect("starts");
-    rows::end_epoch(&node, node.id(), epoch.id).await.expect("ends");
+    let epoch = registry.join_epoch(&host(&node)).await.expect("starts");
+    rows::end_epoch(&host(&node), node.id(), epoch.id).await.expect("ends");
     assert!(!registry.needs_watcher());
     let locks = AdvisoryLocks::new(&node);
     assert_eq!(locks.call(1, LOCK, None).await, Ok(true));
@@ -76,7 +75,7 @@ async fn released_locks_leave_no_rows() {
     let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
     let locks = AdvisoryLocks::new(&node);
     assert_eq!(locks.call(1, LOCK, None).await, Ok(true));
-    let is_stored = async || rows::read(&node, &rows::queue_key(KEY)).await != Ok(None);
+    let is_stored = async || rows::read(&host(&node), &rows::queue_key(KEY)).await != Ok(None);
     assert!(is_stored().await);
     drop(locks);
     breccia_testkit::waiting::wait_until("the row is deleted", async || !is_stored().await).await;

@@ -9,16 +9,14 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::registry::Epoch;
-use super::rows;
-use crate::Node;
-use crate::cluster::control::{Answer, Ask};
+use super::{Host, rows};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long an unavailable shard or node may delay a round.
 const RESPONSE_WITHIN: Duration = Duration::from_millis(500);
 
-pub(super) async fn run(node: Node) {
-    let registry = &node.inner.transactions.advisory;
+pub(super) async fn run(node: Host) {
+    let registry = &node.handle().advisory;
     let mut waiters = BTreeSet::new();
     loop {
         sleep(INTERVAL).await;
@@ -41,8 +39,8 @@ pub(super) async fn run(node: Node) {
 }
 
 /// Returns whether an epoch lasts. Otherwise the connections that have claims are closed.
-pub(super) async fn confirm(node: &Node, epoch: Epoch) -> Result<bool, RequestError> {
-    let registry = &node.inner.transactions.advisory;
+pub(super) async fn confirm(node: &Host, epoch: Epoch) -> Result<bool, RequestError> {
+    let registry = &node.handle().advisory;
     let stored = rows::read(node, &rows::epoch_key(node.id())).await?;
     let lasts = stored == Some(rows::epoch_value(epoch.id))
         && registry.epoch() == Some(epoch)
@@ -53,8 +51,8 @@ pub(super) async fn confirm(node: &Node, epoch: Epoch) -> Result<bool, RequestEr
     Ok(lasts)
 }
 
-pub(super) fn bans(node: &Node) -> usize {
-    node.inner.shared.view.bans().len()
+pub(super) fn bans(node: &Host) -> usize {
+    node.handle().cluster.view.bans().len()
 }
 
 /// Returns the tokens of the waiters that hold another lock. Every cycle has one on some node.
@@ -64,7 +62,7 @@ fn waiting_holders(locks: &[Lock]) -> BTreeSet<u64> {
     awaited.iter().filter(|it| holders.contains(&it.process_id)).map(|it| it.token).collect()
 }
 
-async fn end_deadlocks(node: &Node) {
+async fn end_deadlocks(node: &Host) {
     let first = all_locks(node).await;
     let victims = |locks: BTreeSet<Lock>| {
         let search = move || LockQueues::from_iter(locks).deadlocked();
@@ -75,17 +73,11 @@ async fn end_deadlocks(node: &Node) {
     }
     // The nodes respond at different moments, but whatever is in both lists has coexisted.
     for victim in victims(&first & &all_locks(node).await).await {
-        node.inner.transactions.advisory.report_deadlock(victim.token);
+        node.handle().advisory.report_deadlock(victim.token);
     }
 }
 
-async fn all_locks(node: &Node) -> BTreeSet<Lock> {
-    let members = node.members();
-    let ask =
-        members.iter().map(|it| node.cluster().ask_node(it.node, Ask::Locks, RESPONSE_WITHIN));
-    let locks_of = |answer| match answer {
-        Ok(Answer::Connections { locks, .. }) => locks,
-        _ => Vec::new(),
-    };
-    join_all(ask).await.into_iter().flat_map(locks_of).collect()
+async fn all_locks(node: &Host) -> BTreeSet<Lock> {
+    let lists = node.members().into_iter().map(|member| node.locks_of(member, RESPONSE_WITHIN));
+    join_all(lists).await.into_iter().flatten().collect()
 }

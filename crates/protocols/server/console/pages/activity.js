@@ -1,9 +1,9 @@
-// Which keys are hot, why were requests slow, and which connections wait for which?
+// Which keys are hot, why were requests slow, and who waits for whom?
 
 import { get, send } from '../api.js';
 import { COLORS } from '../chart.js';
 import { action, bar, confirmed, h, live, missing, note, section, table } from '../dom.js';
-import { count, duration, number, relative, shortened, time } from '../format.js';
+import { duration, number, relative, shortened, time } from '../format.js';
 import { has } from '../permissions.js';
 import { keyText } from '../values.js';
 
@@ -22,8 +22,6 @@ const STAGES = {
 };
 export const reasonOf = (stage = 'other') => STAGES[/** @type {keyof STAGES} */ (stage)] ?? stage;
 const colorOf = (/** @type {string} */ stage) => COLORS[Object.keys(STAGES).indexOf(stage)];
-
-const CONNECTIONS_MAX = 50;
 
 /** @param {Page} page */
 export function activity(page) {
@@ -48,38 +46,32 @@ export function activity(page) {
   ];
 }
 
-/** Omits idle connections, unless others wait for them. @param {Page} page @param {Element} status */
+/** @param {Page} page @param {Element} status */
 async function connections({ signal }, status) {
-  const response = await get('/v1/connections', { signal });
-  const blockers = new Set(response.connections.flatMap((connection) => connection.blocked_by));
-  const relevant = response.connections.filter(({ state, process_id }) => state !== 'idle' || blockers.has(process_id));
-  const shown = relevant.slice(0, CONNECTIONS_MAX);
-  /** @param {number} id @param {boolean} terminate */
+  const { connections: all, missing: nodes } = await get('/v1/connections', { signal });
+  /** @param {string} id @param {boolean} terminate */
   const interrupt = async (id, terminate) => {
-    const consequence = 'This rolls back the transaction of the connection, and releases its locks.';
-    if (terminate && !(await confirmed('Terminate', String(id), consequence))) return null;
-    await send('POST', '/v1/connections/{id}/interrupt', { parts: { id: String(id) }, body: { terminate } });
-    return note(`Connection ${id} was told to ${terminate ? 'close' : 'cancel its statement'}.`);
+    if (terminate && !(await confirmed('Terminate', id, 'This rolls back its transaction.'))) return null;
+    await send('POST', '/v1/connections/{id}/interrupt', { parts: { id }, body: { terminate } });
+    return note(`Interrupted ${id}.`);
   };
+  /** @param {Schemas['ClientConnection']} connection */
+  const actions = ({ process_id: id }) =>
+    has('operate') && [
+      action('Cancel', status, () => interrupt(`${id}`, false)),
+      action('Terminate…', status, () => interrupt(`${id}`, true)),
+    ];
   return [
-    shown.length > 0 &&
-      table('PostgreSQL connections', shown, [
-        ['Process', ({ process_id }) => String(process_id)],
-        ['Client', ({ user, client }) => [user, h('div', { class: 'muted' }, client)]],
-        ['State', ({ state, since_micros }) => [state, h('div', { class: 'muted' }, `began ${relative(since_micros)}`)]],
-        ['Waits for', ({ blocked_by }) => blocked_by.join(', ')],
-        ['Statement', ({ statement }) => shortened(statement ?? '', 200), 'wide'],
-        [
-          'Actions',
-          ({ process_id, state }) =>
-            has('operate') && [
-              state === 'active' && action('Cancel', status, () => interrupt(process_id, false)),
-              action('Terminate…', status, () => interrupt(process_id, true)),
-            ],
-        ],
-      ]),
-    note(`${count(response.connections.length, 'connection')} in all. Idle ones are listed only if others wait for them.`),
-    missing(response.missing),
+    note(`${all.length} open; the list has up to 50, oldest transactions first.`),
+    table('Connections', all.slice(0, 50), [
+      ['Process', (it) => `${it.process_id}`],
+      ['User', (it) => it.user],
+      ['State', (it) => `${it.state}, ${relative(it.since_micros)}`],
+      ['Waits for', (it) => it.blocked_by.join(', ')],
+      ['Statement', (it) => shortened(it.statement ?? '', 200), 'wide'],
+      ['Actions', actions],
+    ]),
+    missing(nodes),
   ];
 }
 
