@@ -154,5 +154,9 @@ pub use storage::replicas::HoldError;
 #[doc(hidden)]
 pub use transactions::StatementId;
 #[doc(hidden)]
-pub use transactions::advisory::{AdvisoryLocks, LockError};
+pub use transactions::advisory::AdvisoryLocks;
+#[doc(hidden)]
+pub use transactions::locks::LockError;
+#[doc(hidden)]
+pub use transactions::row_locks::{LockOptions, LockedRow, Releasing, RowLocks};
 pub use transactions::{StoredTransactions, TableStep, TransactionMetrics, Transactions};

@@ -104,7 +104,12 @@ impl Node {
     /// once, rejects new writes, lets pending writes finish, and flushes all data to disk.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.inner.transactions.advisory.resign(&crate::requests::advisory::host(self)).await;
+            self.inner
+                .transactions
+                .locks
+                .advisory
+                .resign(&crate::requests::advisory::host(self))
+                .await;
             self.inner.transactions.coordinators.drain().await;
             if tokio::time::timeout(HAND_OVER_WITHIN, self.cluster().hand_over()).await.is_err() {
                 tracing::info!(
@@ -303,7 +308,8 @@ impl ClusterHandle {
                     .filter(is_heir)
                     .min_by_key(|peer| (peer.lag, peer.since_heard));
                 if let (Leadership::Own, Some(heir)) = (shard.group.leadership(), heir)
-                    && let Err(error) = shard.group.transfer_leader(heir.replica).await
+                    && let Err(error) =
+                        self.node.inner.transactions.locks.transfer(shard, heir.replica).await
                 {
                     tracing::debug!(shard = %shard.id(), %error, "cannot transfer leadership");
                 }

@@ -55,6 +55,10 @@ pub const PAGE_ROWS_DEFAULT: usize = 1_000;
 pub const PAGE_ROWS_MAX: usize = 100_000;
 /// The size of keys and values at which a page ends even if it is below its row limit, in bytes.
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of locks on rows and unique values that one transaction holds.
+pub const TRANSACTION_LOCKS_MAX: usize = 500_000;
+/// The maximum number of such locks that all transactions hold in one shard.
+pub const SHARD_LOCKS_MAX: usize = 1_000_000;
 /// The maximum number of advisory locks that one connection holds.
 pub const CONNECTION_LOCKS_MAX: usize = 10_000;
 /// The maximum number of advisory locks that the connections of one node hold.

@@ -1,18 +1,34 @@
-//! Advisory locks, and the order in which their requests wait for each other.
+//! The locks of SQL clients, and the order in which their requests wait for each other.
+
+mod modes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::modes::{RowMode, TableMode, TableModes};
 use crate::{NodeId, Timestamp};
 
-/// The name of an advisory lock.
+/// The name of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LockKey {
     /// One number of 64 bits, or two of 32 bits.
     pub bits: u64,
-    /// Whether it was given as two numbers. The two forms never name the same lock.
-    pub is_pair: bool,
+    /// What the bits stand for. Keys of different kinds never name the same lock.
+    pub kind: LockKind,
+}
+
+/// The kinds of [`LockKey`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LockKind {
+    /// An advisory lock that was given as one number.
+    Number,
+    /// An advisory lock that was given as two numbers.
+    Pair,
+    /// A transaction that locks rows or tables. As in PostgreSQL, it holds this lock until it
+    /// ends, and whichever transactions wait for it request the lock too.
+    Transaction,
 }
 
 /// How a lock is held.
@@ -115,9 +131,12 @@ impl LockQueues {
     /// Returns, for each waiting connection, the process ids of the holders that it waits for.
     #[must_use]
     pub fn blocking_holders(&self) -> BTreeMap<i32, BTreeSet<i32>> {
-        let holders = |waiter| self.blockers(waiter).take_while(|it| it.is_granted);
-        let waiters = self.iter().filter(|lock| !lock.is_granted);
-        waiters.map(|it| (it.process_id, holders(it).map(|it| it.process_id).collect())).collect()
+        let mut all = BTreeMap::<_, BTreeSet<_>>::new();
+        for waiter in self.iter().filter(|lock| !lock.is_granted) {
+            let holders = self.blockers(waiter).take_while(|it| it.is_granted);
+            all.entry(waiter.process_id).or_default().extend(holders.map(|it| it.process_id));
+        }
+        all
     }
 
     /// Returns the requests that must fail so that all others can be granted: in each cycle, the
@@ -176,7 +195,7 @@ mod tests {
                 token: token.into(),
                 node: NodeId::new(1),
                 process_id: (process - b'0').into(),
-                key: LockKey { bits: key.into(), is_pair: false },
+                key: LockKey { bits: key.into(), kind: LockKind::Number },
                 mode: if is_shared { LockMode::Shared } else { LockMode::Exclusive },
                 since: Timestamp::from_micros(token.into()),
                 is_granted: mode.is_ascii_uppercase(),

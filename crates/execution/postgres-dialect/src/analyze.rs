@@ -33,20 +33,19 @@ pub(crate) mod stored;
 #[cfg(test)]
 mod tests;
 
-use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use breccia_postgres_values::limits::NAME_BYTES_MAX;
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 
 use crate::local::Plan;
+use crate::locking::{self as locks, LockingQuery};
 use crate::tree::{Expr, ExprKind, Query};
 use crate::{QuerySyntax, Scope, UserTable};
 pub(crate) use analyzer::Analyzer;
 pub(crate) use coercion::{Folding, number_value};
 pub(crate) use extensions::TRY_CAST;
 pub(crate) use lifting::Lifting;
-use locking::Locking;
 
 /// The declared type of a parameter that is a list, but whose items take their type from its place.
 pub const UNTYPED_LIST: Type = Type::UNKNOWN.array();
@@ -64,45 +63,35 @@ pub struct Analyzed {
     pub tables: Vec<Arc<UserTable>>,
     /// The plan of the row executor, if it supports the query.
     pub(crate) plan: OnceLock<Option<Arc<Plan>>>,
-    locking: Option<Locking>,
+    locking: Option<&'static str>,
+    /// The first of the queries that lock rows, once it has been needed.
+    pub(crate) first_locking: OnceLock<Arc<LockingQuery>>,
 }
 
 impl Analyzed {
     /// Wraps a query within a write, whose own list has the types of the parameters.
-    pub(crate) fn inner(query: Query, tables: &[Arc<UserTable>]) -> Self {
-        let plan = OnceLock::new();
+    pub(crate) fn inner(mut query: Query, tables: &[Arc<UserTable>]) -> Self {
         Self {
+            locking: locks::first_in(&mut query).map(|locking| locking.statement()),
             query,
             parameters: Vec::new(),
             placeholders: 0,
             tables: tables.to_vec(),
-            plan,
-            locking: None,
+            plan: OnceLock::new(),
+            first_locking: OnceLock::new(),
         }
     }
 
     /// The statement's name, such as `SELECT FOR UPDATE`, if it locks the rows of any table.
     #[must_use]
-    pub fn locking(&self) -> Option<&'static str> {
-        self.locking.as_ref().map(|locking| locking.statement)
+    pub const fn locking(&self) -> Option<&'static str> {
+        self.locking
     }
 
     /// Whether running the query can do more than return rows.
     #[must_use]
     pub fn may_have_effects(&self) -> bool {
         self.locking.is_some() || self.query.is_volatile()
-    }
-
-    pub(crate) fn locked_tables(&self) -> Vec<u32> {
-        self.locking.as_ref().map(|locking| locking.tables.clone()).unwrap_or_default()
-    }
-
-    /// The query that the engine runs, which also returns the locked rows.
-    pub(crate) fn executed(&self) -> Cow<'_, Query> {
-        match &self.locking {
-            Some(locking) => Cow::Owned(locking.extend(&self.query)),
-            None => Cow::Borrowed(&self.query),
-        }
     }
 }
 
@@ -139,13 +128,15 @@ impl<'a> Analyzer<'a> {
         for output in &mut query.outputs {
             output.name.truncate(output.name.floor_char_boundary(NAME_BYTES_MAX));
         }
+        let locking = (self.lock_count > 0).then(|| locks::first_in(&mut query)).flatten();
         Ok(Analyzed {
             query,
             parameters: self.parameters.clone(),
             placeholders: syntax.0.placeholders,
             tables: std::mem::take(&mut self.tables),
             plan: OnceLock::new(),
-            locking: self.locking.take().filter(|locking| !locking.tables.is_empty()),
+            locking: locking.map(|locking| locking.statement()),
+            first_locking: OnceLock::new(),
         })
     }
 }

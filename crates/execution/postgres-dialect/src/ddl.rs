@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 use breccia_schema::Schema;
+use breccia_types::lock::TableMode;
 use breccia_types::{Partition, TableId, TableOptions};
 
 pub(crate) use expressions::prettify;
@@ -32,8 +33,8 @@ use crate::{Analyzed, Scope, UserTable};
 
 /// The first words of the statements that [`DdlSyntax`] parses, or rejects by name.
 pub const FIRST_WORDS: &[&str] = &[
-    "alter", "analyse", "analyze", "comment", "create", "drop", "grant", "import", "reassign",
-    "refresh", "revoke", "security", "truncate", "vacuum",
+    "alter", "analyse", "analyze", "comment", "create", "drop", "grant", "import", "lock",
+    "reassign", "refresh", "revoke", "security", "truncate", "vacuum",
 ];
 
 /// A statement that defines tables or indexes, and whose names are not resolved yet.
@@ -59,6 +60,7 @@ impl DdlSyntax {
             | Statement::RestartSequence { .. } => "ALTER SEQUENCE",
             Statement::DropTables { .. } => "DROP TABLE",
             Statement::Truncate { .. } => "TRUNCATE TABLE",
+            Statement::Lock { .. } => "LOCK TABLE",
             Statement::CreateIndex(_) => "CREATE INDEX",
             Statement::DropIndexes { .. } => "DROP INDEX",
             Statement::Hint { tag, .. } => tag,
@@ -88,6 +90,11 @@ impl DdlSyntax {
         names.iter().any(|name| {
             name.last == table && name.qualifiers.last().is_none_or(|schema| schema == "public")
         })
+    }
+
+    /// Whether the statement is `lock table`, which changes no table.
+    pub fn is_lock(&self) -> bool {
+        matches!(*self.0, Statement::Lock { .. })
     }
 
     /// Whether the statement is `vacuum` or `analyze`, which change no table.
@@ -127,6 +134,8 @@ pub enum Action {
     DropTables(Vec<String>),
     /// Empties the tables with these distinct names, and restarts their identities on request.
     Truncate { tables: Vec<String>, restarts_identities: bool },
+    /// Locks these tables, in this order, until the transaction ends.
+    Lock { tables: Vec<String>, mode: TableMode, waits: bool },
     /// Creates an index on these columns.
     CreateIndex { index: IndexName, columns: Vec<String> },
     /// Drops these distinct indexes.
@@ -231,6 +240,13 @@ pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_
             tables: planner.table_names(names, false)?,
             restarts_identities: *restarts_identities,
         },
+        Statement::Lock { names, mode, waits } => {
+            let mut tables = Vec::new();
+            for name in names {
+                tables.extend(planner.table(name, false)?.map(|table| table.name.clone()));
+            }
+            Action::Lock { tables, mode: *mode, waits: *waits }
+        }
         Statement::CreateIndex(create) => planner.create_index(create)?,
         Statement::RenameIndex { name, if_exists, to } => {
             planner.rename_index(name, *if_exists, to)?

@@ -20,6 +20,7 @@ pub mod own;
 pub mod evaluate;
 pub mod explain;
 pub mod local;
+pub mod locking;
 pub mod reading;
 pub mod translate;
 pub mod write;

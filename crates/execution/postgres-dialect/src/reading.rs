@@ -27,10 +27,6 @@ pub trait Reader: Send {
     /// has changed since an earlier call, the answers that it contributed to are replaced.
     fn fetch<'a>(&'a mut self, reads: &'a mut [Read]) -> Fetching<'a>;
 
-    /// Reports that the answers produced the query's result, so that a transaction records what it
-    /// has read. `locked` are the rows of `for update`.
-    fn finish(&mut self, locked: Vec<LockedRow>) -> Result<()>;
-
     /// Returns the number of shards that a read of this kind asks, for a plan that is not run.
     fn shards(&self, access: &Access) -> usize;
 }
@@ -171,15 +167,4 @@ pub struct Found {
     pub rows_read: usize,
     /// The shards that were asked.
     pub shards: usize,
-}
-
-/// A row that a query has locked, with the stored value behind its result.
-#[derive(Debug)]
-pub struct LockedRow {
-    /// The id of the table.
-    pub table: u32,
-    /// The row's `_key`.
-    pub key: Arc<str>,
-    /// The row's `_value`.
-    pub value: Arc<str>,
 }

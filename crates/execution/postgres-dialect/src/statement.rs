@@ -24,18 +24,8 @@ use crate::explain;
 use crate::syntax::{Parser, QuerySyntax, Token, tokenize};
 use crate::write::WriteSyntax;
 
-const UNSUPPORTED: &[&str] = &[
-    "call",
-    "checkpoint",
-    "cluster",
-    "do",
-    "listen",
-    "load",
-    "lock",
-    "merge",
-    "notify",
-    "reindex",
-];
+const UNSUPPORTED: &[&str] =
+    &["call", "checkpoint", "cluster", "do", "listen", "load", "merge", "notify", "reindex"];
 
 /// The commands that surround every transaction, which are parsed only once.
 static USUAL: LazyLock<Vec<(&str, Command)>> = LazyLock::new(|| {

@@ -68,9 +68,6 @@ pub struct Translation {
     pub tables: Vec<Arc<UserTable>>,
     /// The types of the columns that `plan` returns. Any further column is not an output.
     pub types: Arc<[Type]>,
-    /// The ids of the tables whose rows the query locks. `types` then ends with `_key` and `_value`
-    /// for each, which the reader must remove.
-    pub locked_tables: Vec<u32>,
 }
 
 /// The state of one translation.
@@ -105,7 +102,7 @@ pub fn translate(
     parameters: &[Value],
     scope: &Scope<'_>,
 ) -> Result<Translation> {
-    let mut query = analyzed.executed().into_owned();
+    let mut query = analyzed.query.clone();
     fold::Folder { parameters, scope }.query(&mut query)?;
     guards::guard_subqueries(&mut query)?;
     volatile::tie_calls_to_rows(&mut query)?;
@@ -148,6 +145,5 @@ fn translate_folded(
         programs: Program::all(translator.programs, scope.context).map(Arc::new).collect(),
         tables: analyzed.tables.clone(),
         types: query.outputs.iter().map(|output| output.ty).collect(),
-        locked_tables: analyzed.locked_tables(),
     })
 }

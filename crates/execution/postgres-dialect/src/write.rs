@@ -28,6 +28,7 @@ pub(crate) use change::Assignment;
 pub use change::Change;
 pub use compiler::Compiled;
 pub(crate) use compiler::compile;
+pub(crate) use draws::constant_rows;
 pub use draws::{Draw, Drawn};
 pub use formula::Formula;
 pub use host::{
@@ -76,6 +77,8 @@ pub struct Write {
     pub draws: Vec<Draw>,
     /// The feature, if any, that keeps the statement from running in the non-atomic mode.
     pub needs_transaction: Option<&'static str>,
+    /// Whether one of the statement's queries has a locking clause.
+    pub locks_rows: bool,
     /// Whether the node's share of the short path is light work, given small parameters.
     pub is_light: bool,
     /// What the executor derives from the plan at its first execution.
@@ -194,12 +197,6 @@ impl Write {
     /// Whether the result depends only on the rows that the shards report.
     pub fn is_repeatable(&self) -> bool {
         self.returning.as_ref().is_none_or(|formula| formula.only_reads(row_width(&self.table)))
-    }
-
-    /// Whether `returning` reads a column other than those at these positions.
-    pub fn returns_more_than(&self, positions: &[usize]) -> bool {
-        let mut others = (0..row_width(&self.table) - 1).filter(|it| !positions.contains(it));
-        self.returning.as_ref().is_some_and(|formula| others.any(|it| formula.reads(it)))
     }
 
     /// Estimates the plan's size in memory.

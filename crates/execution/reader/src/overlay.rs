@@ -2,9 +2,6 @@
 //!
 //! A query ignores the stored rows that the transaction has changed, and the receiving node supplies
 //! the new ones. Above `read committed`, the stored rows are those of the transaction's snapshot.
-//! Queries add the stored values that the commit must guard to the transaction's [`Reads`].
-
-mod reads;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -19,13 +16,10 @@ use breccia_types::kv::Row;
 use breccia_types::{Table, TableId};
 use bytes::Bytes;
 
-pub use self::reads::{Reads, Seen};
-
-/// A transaction's view of the tables. A clone keeps the current rows, but shares the [`Reads`].
+/// A transaction's view of the tables. A clone keeps the current rows.
 #[derive(Debug, Clone, Default)]
 pub struct Overlay {
     tables: Arc<BTreeMap<TableId, BTreeMap<Bytes, BufferedRow>>>,
-    reads: Arc<Reads>,
     snapshot: Option<Arc<TransactionSnapshot>>,
     /// The transaction's private copies, which no snapshot has.
     names: Option<Arc<TableNames>>,
@@ -36,10 +30,23 @@ pub struct Overlay {
 pub struct BufferedRow {
     /// The new value, or `None` if the row is deleted.
     pub value: Option<Bytes>,
-    /// The committed value from which `value` was computed.
-    pub stored: Option<Bytes>,
     /// The revision of the schema under which `value` was computed, if the table has one.
     pub revision: Option<u64>,
+}
+
+impl BufferedRow {
+    /// Checks that a query which was planned for `schema` can decode the value.
+    ///
+    /// # Errors
+    /// 40001 if the table has been altered since the row was written.
+    pub fn check_schema(&self, schema: Option<&Schema>) -> Result<()> {
+        if self.value.is_none() || self.revision == schema.map(|schema| schema.revision) {
+            return Ok(());
+        }
+        let message = "could not serialize access because a table was altered or replaced";
+        Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
+            .with_hint("Retry the transaction."))
+    }
 }
 
 impl Overlay {
@@ -89,13 +96,7 @@ impl Overlay {
             .with_hint("Retry the transaction."))
     }
 
-    /// The stored values that the commit must guard.
-    #[must_use]
-    pub fn reads(&self) -> &Reads {
-        &self.reads
-    }
-
-    /// Returns the entry for a key in its stored form, and records no read.
+    /// Returns the entry for a key in its stored form.
     #[must_use]
     pub fn get(&self, table: TableId, key: &[u8]) -> Option<&BufferedRow> {
         self.entry(table, key).map(|(_, row)| row)
@@ -125,36 +126,7 @@ impl Overlay {
         self.within(table, keys).next().is_some()
     }
 
-    /// Records that a query, planned for `schema`, depends on the value of a buffered row.
-    pub fn read_back(
-        &self,
-        table: &Arc<Table>,
-        schema: Option<&Schema>,
-        key: &Bytes,
-        row: &BufferedRow,
-    ) -> Result<()> {
-        if row.value.is_none() {
-            return Ok(());
-        }
-        if row.revision != schema.map(|schema| schema.revision) {
-            return Err(table_changed());
-        }
-        self.reads.record(table, key, row.stored.as_ref())
-    }
-
-    /// Records a result row of `for update`, given its `_key` and `_value`. The table must be
-    /// [registered](Reads::register).
-    pub fn lock(&self, table: TableId, key: &str, value: &str) -> Result<()> {
-        let table = self.reads.note_locked(table).ok_or_else(table_changed)?;
-        // Other rows were recorded when this node supplied them.
-        if self.get(table.id, key.as_bytes()).is_some() {
-            return Ok(());
-        }
-        let value = Bytes::copy_from_slice(value.as_bytes());
-        self.reads.record(&table, &Bytes::copy_from_slice(key.as_bytes()), Some(&value))
-    }
-
-    /// Lists the entries for some keys, in ascending order, and records no read.
+    /// Lists the entries for some keys, in ascending order.
     pub fn within<'o>(
         &'o self,
         table: TableId,
@@ -174,9 +146,4 @@ impl Overlay {
 /// Returns the row with this value, if there is one.
 pub fn row_of(key: &Bytes, value: Option<&Bytes>) -> Option<Row> {
     Some(Row { key: key.clone(), value: value?.clone(), expires_at: None, version: None })
-}
-
-fn table_changed() -> Error {
-    let message = "could not serialize access because a table was altered or replaced";
-    Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Retry the transaction.")
 }

@@ -96,29 +96,22 @@ impl Plan {
             shards: Vec::new(),
             error: None,
         };
-        if let Some(overlay) = client.overlay.filter(|_| !written.is_empty()) {
-            plan.substitute(overlay, &written)?;
+        if !written.is_empty() {
+            plan.substitute(&written)?;
         }
         plan.follow(route, read.access.path, client.node)?;
         Ok(plan)
     }
 
-    /// Decodes the transaction's rows, and records that the statement depends on them.
-    fn substitute(
-        &mut self,
-        overlay: &Overlay,
-        written: &[(&Bytes, &BufferedRow)],
-    ) -> Result<(), Retreat> {
-        let Prepared { table, schema, shape, .. } = &*self.prepared;
-        // The edits themselves determine whether their rows exist.
+    /// Decodes the transaction's rows.
+    fn substitute(&mut self, written: &[(&Bytes, &BufferedRow)]) -> Result<(), Retreat> {
+        let Prepared { schema, shape, .. } = &*self.prepared;
         let reads_values = shape.fields.iter().any(|field| !matches!(field, Field::Key));
         let reads_version = shape.fields.iter().any(|field| matches!(field, Field::Version));
         let mut decoder = self.prepared.decoder();
         for &(key, row) in written {
             let Some(value) = &row.value else { continue };
-            if reads_version
-                || reads_values && overlay.read_back(table, schema.as_deref(), key, row).is_err()
-            {
+            if reads_version || reads_values && row.check_schema(schema.as_deref()).is_err() {
                 return Err(Retreat::Unsupported);
             }
             let values = decoder.decode(RowRef { key, value, version: None });

@@ -14,7 +14,7 @@ use breccia_lookup::{Refusal, Request, Selected, Selection, Stamp};
 use breccia_node::{Moment, Node, TransactionSnapshot};
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::reading::{
-    Access, BYTES_MAX, Fetching, LockedRow, Path, ROWS_MAX, Read, Reader, Retreat,
+    Access, BYTES_MAX, Fetching, Path, ROWS_MAX, Read, Reader, Retreat,
 };
 use breccia_postgres_values::{Error, Result, Value};
 use breccia_resources::memory::try_charge_read;
@@ -138,16 +138,6 @@ impl Reader for NodeReader {
                 starts_over = true;
             }
         })
-    }
-
-    fn finish(&mut self, locked: Vec<LockedRow>) -> Result<()> {
-        let Some(overlay) = self.options.overlay.as_ref().filter(|_| !locked.is_empty()) else {
-            return Ok(());
-        };
-        self.tables.iter().for_each(|(table, _)| overlay.reads().register(table));
-        locked
-            .iter()
-            .try_for_each(|row| overlay.lock(TableId::new(row.table), &row.key, &row.value))
     }
 
     fn shards(&self, access: &Access) -> usize {

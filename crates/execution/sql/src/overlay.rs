@@ -19,7 +19,6 @@ pub(crate) fn hidden_keys(overlay: &Overlay, stage: &StagePlan) -> Vec<Bytes> {
 pub(crate) fn substitutes(overlay: &Overlay, stage: &StagePlan) -> Result<Vec<Row>> {
     let scan = &stage.scan;
     let table = &scan.table;
-    overlay.reads().register(table);
     let is_current = scan.view == View::Present && !table.name.ends_with(PREVIOUS_SUFFIX);
     if !is_current && overlay.affects(table.id, &stage.keys) {
         return Err(Error::unsupported(
@@ -27,7 +26,6 @@ pub(crate) fn substitutes(overlay: &Overlay, stage: &StagePlan) -> Result<Vec<Ro
         ));
     }
     let mut rows = Vec::new();
-    // The edits themselves determine whether their rows exist.
     let reads_values = scan.sources.iter().any(|source| *source != Source::Key);
     let reads_version = scan.sources.contains(&Source::Version);
     for (key, buffered) in overlay.within(table.id, &stage.keys) {
@@ -35,7 +33,7 @@ pub(crate) fn substitutes(overlay: &Overlay, stage: &StagePlan) -> Result<Vec<Ro
             return Err(Error::unsupported("reading the _version of an uncommitted row"));
         }
         if reads_values {
-            overlay.read_back(table, scan.typed.as_deref(), key, buffered)?;
+            buffered.check_schema(scan.typed.as_deref())?;
         }
         rows.extend(row_of(key, buffered.value.as_ref()));
     }

@@ -221,9 +221,8 @@ impl Sql {
         self.check_available().await?;
         let translation = Arc::clone(&request.translation);
         let report = request.report.clone();
-        let locker = self.overlay.clone().filter(|_| !translation.locked_tables.is_empty());
         let answer = detached(self.start_restartable(request)).await.map_err(error_of)?;
-        Ok(Results::new(&translation, answer, report, locker))
+        Ok(Results::new(&translation, answer, report))
     }
 
     async fn start(self, mut request: Request) -> Result<Answer, SqlError> {

@@ -139,6 +139,9 @@ impl Statements {
             Action::Truncate { tables: names, restarts_identities } => {
                 tables.truncate(&names, restarts_identities).await?
             }
+            Action::Lock { tables, mode, waits } => {
+                self.lock_tables(&tables, (mode, waits), request).await?
+            }
             Action::CreateIndex { index, columns } => {
                 self.create_index(&index, &columns, request).await?
             }

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use breccia_node::LockError;
 use breccia_postgres_values::{Error, SqlState};
 use breccia_types::RequestError;
 
@@ -33,6 +34,27 @@ pub(crate) fn definite(error: RequestError) -> Error {
         _ => return breccia_sql::postgres::error_of(error.into()),
     };
     Error::new(state, error.to_string())
+}
+
+/// Converts the error of a request for locks.
+#[must_use]
+pub fn error_of_lock(error: LockError) -> Error {
+    let message = error.to_string();
+    match error {
+        LockError::Deadlock => Error::new(SqlState::DEADLOCK_DETECTED, message)
+            .with_detail("Connections were waiting for each other's locks.")
+            .with_hint("Take locks in the same order, or run the transaction again."),
+        LockError::Timeout => Error::new(SqlState::LOCK_NOT_AVAILABLE, message),
+        LockError::TooMany(_) => Error::new(SqlState::OUT_OF_MEMORY, message),
+        LockError::Lost => Error::new(SqlState::ADMIN_SHUTDOWN, message),
+        LockError::RowsLost => Error::new(SqlState::SERIALIZATION_FAILURE, message)
+            .with_hint("Run the transaction again."),
+        LockError::Request(RequestError::DeadlineExceeded | RequestError::Busy { .. }) => {
+            let message = "the shard of a lock did not respond in time";
+            Error::new(SqlState::SERIALIZATION_FAILURE, message)
+        }
+        LockError::Request(error) => definite(error),
+    }
 }
 
 const fn leaves_doubt(error: &RequestError) -> bool {

@@ -11,6 +11,7 @@ mod request;
 mod copy;
 mod ddl;
 mod load;
+mod locking;
 mod transaction;
 mod write;
 
@@ -23,7 +24,7 @@ mod rows;
 use breccia_node::{Consistency, Node};
 use breccia_sql::Sql;
 
-pub use errors::error_of;
+pub use errors::{error_of, error_of_lock};
 pub use reader::open_reader;
 pub use request::Request;
 pub use rows::{Identities, NewRow, RowBuilder};

@@ -14,7 +14,6 @@ use breccia_node::Node;
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_schema::Schema;
 use breccia_types::Table;
-use breccia_types::edit::Report;
 use breccia_types::kv::Expiry;
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use futures::future::BoxFuture;
@@ -135,9 +134,8 @@ impl Destination {
             }
             let first = source.round(TRANSACTION_COMMANDS_MAX, TRANSACTION_BYTES_MAX).await?;
             if source.has_ended() {
-                let edited = self.insert(&first.rows, Report::Position, request.id).await;
                 return Ok(
-                    edited.map_err(|error| self.failure(error, &first.rows))?.changed.len() as u64
+                    Box::pin(self.insert_alone(&first.rows, request)).await?.changed.len() as u64
                 );
             }
             if !request.options.is_non_atomic {

@@ -26,6 +26,18 @@ impl Statements {
         analyzed: &Arc<Analyzed>,
         request: Request<'a>,
     ) -> Result<Batches<'a>> {
+        if analyzed.locking().is_some() {
+            return self.lock_and_read(Arc::clone(analyzed), request).await;
+        }
+        self.read(analyzed, request).await
+    }
+
+    /// Like [`Statements::rows`], for a query without locking clauses.
+    pub(crate) async fn read<'a>(
+        &self,
+        analyzed: &Arc<Analyzed>,
+        request: Request<'a>,
+    ) -> Result<Batches<'a>> {
         if local::can_run(analyzed) {
             return Ok(interpreted(Arc::clone(analyzed), request));
         }

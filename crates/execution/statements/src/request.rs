@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use breccia_node::passes::PassRequest;
-use breccia_node::{RequestContext, StatementId};
+use breccia_node::{LockOptions, RequestContext, StatementId};
 use breccia_postgres_dialect::write::{Host, Work, WriteOptions};
 use breccia_postgres_dialect::{Budget, Scope};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
@@ -38,6 +38,12 @@ impl Request<'_> {
     /// Returns the context in which the statement must run.
     pub(crate) fn context(self) -> RequestContext {
         RequestContext::current().with_lock_timeout(self.options.lock_timeout)
+    }
+
+    /// Returns the settings for locks that are taken at a stamp, and whose rows are not read.
+    pub(crate) fn lock_options(self, stamp: u64) -> LockOptions {
+        let process_id = self.host.scope().session.process_id();
+        LockOptions { stamp, process_id, timeout: self.options.lock_timeout, reads: false }
     }
 
     /// Takes the snapshot of the statement's transaction, if it still needs one.

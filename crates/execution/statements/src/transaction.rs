@@ -1,5 +1,7 @@
-//! A transaction of several statements, which buffers their edits and holds no lock.
+//! A transaction, which locks the rows that its statements write and keeps their new values until
+//! it commits.
 
+mod locks;
 mod snapshot;
 mod statement;
 mod trial;
@@ -15,15 +17,16 @@ mod publish;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use breccia_node::Node;
+use breccia_node::{Node, Releasing, RowLocks};
 use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_reader::overlay::Overlay;
 use breccia_resources::memory::{Account, Reservation};
-use breccia_types::TableId;
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
+use breccia_types::{Table, TableId};
 use parking_lot::Mutex;
 
+pub(crate) use self::commit::conflict;
 use self::definitions::Definitions;
 use self::log::{ENTRY_BYTES, Log};
 pub(crate) use self::publish::{SPILL_SIZE, without_columns};
@@ -35,6 +38,7 @@ use crate::request::grow;
 pub struct Transaction {
     node: Node,
     isolation: Isolation,
+    pub(crate) locks: RowLocks,
     buffer: Mutex<Buffer>,
     definitions: Mutex<Definitions>,
     memory: Reservation,
@@ -43,8 +47,11 @@ pub struct Transaction {
 #[derive(Default)]
 struct Buffer {
     logs: BTreeMap<TableId, Log>,
-    /// The latest rows of the logs, and the committed values that the client has seen.
+    /// The latest rows of the logs.
     overlay: Overlay,
+    /// The tables in which rows may be locked.
+    locked_tables: BTreeMap<TableId, Arc<Table>>,
+    releases: Vec<Releasing>,
     clock: u64,
     /// Whether `on conflict` has relied on a unique value being free.
     has_arbitrated: bool,
@@ -61,23 +68,28 @@ impl Statements {
     /// Starts a transaction whose memory is charged to `account`.
     #[must_use]
     pub fn begin(&self, isolation: Isolation, account: &Account) -> Arc<Transaction> {
-        Arc::new(Transaction {
-            node: self.node.clone(),
-            isolation,
-            buffer: Mutex::default(),
-            definitions: Mutex::default(),
-            memory: account.reservation(),
-        })
+        Arc::new(Transaction::new(&self.node, isolation, account))
     }
 }
 
 impl Transaction {
+    pub(crate) fn new(node: &Node, isolation: Isolation, account: &Account) -> Self {
+        Self {
+            node: node.clone(),
+            isolation,
+            locks: node.transactions().row_locks(),
+            buffer: Mutex::default(),
+            definitions: Mutex::default(),
+            memory: account.reservation(),
+        }
+    }
+
     /// Returns the present rows, for a query. Later statements do not change the result.
     #[must_use]
     pub fn overlay(&self) -> Overlay {
         let names = self.names();
-        let buffer = self.buffer.lock();
-        self.memory.set(buffer.memory_bytes());
+        let buffer = &*self.buffer.lock();
+        self.memory.set(self.memory_bytes(buffer));
         buffer.overlay.clone().with_names(names)
     }
 
@@ -109,9 +121,10 @@ impl Transaction {
     }
 
     /// Undoes the changes after a [savepoint](Transaction::savepoint), or all for zero, and returns
-    /// warnings. Whatever the client has read stays guarded, because it can still act on it.
+    /// warnings. The locks since then are released.
     pub fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {
         let warnings = self.definitions.lock().roll_back_to(mark)?;
+        self.release_after(mark);
         self.undo_edits(mark);
         Ok(warnings)
     }
@@ -122,36 +135,35 @@ impl Transaction {
             log.truncate(mark, &mut buffer.overlay);
             !log.is_empty()
         });
-        self.memory.set(buffer.memory_bytes());
+        self.memory.set(self.memory_bytes(buffer));
     }
 
-    /// Forgets the edits and the guards of a table.
+    /// Forgets the edits of a table. Its rows stay locked.
     pub(crate) fn discard(&self, table: TableId) {
         let buffer = &mut *self.buffer.lock();
         if let Some(mut log) = buffer.logs.remove(&table) {
             log.truncate(0, &mut buffer.overlay);
         }
-        buffer.overlay.reads().forget(table);
-        self.memory.set(buffer.memory_bytes());
+        self.memory.set(self.memory_bytes(buffer));
     }
 
     /// Waits for the memory of the buffer, and for `extra_bytes`.
     async fn reserve(&self, extra_bytes: usize) -> Result<()> {
-        let bytes = self.buffer.lock().memory_bytes() + extra_bytes;
+        let bytes = self.memory_bytes(&self.buffer.lock()) + extra_bytes;
         grow(&self.memory, bytes.saturating_sub(self.memory.bytes())).await
+    }
+
+    /// An entry can hold both an old and a new row.
+    fn memory_bytes(&self, buffer: &Buffer) -> usize {
+        let Size { steps, bytes } = buffer.size();
+        let read_bytes = buffer.overlay.snapshot().map_or(0, |snapshot| snapshot.bytes());
+        steps * ENTRY_BYTES + 2 * bytes + self.locks.bytes() + read_bytes
     }
 }
 
 impl Buffer {
     fn size(&self) -> Size {
         self.logs.values().map(Log::size).fold(Size::default(), Size::plus)
-    }
-
-    /// An entry can hold both an old and a new row.
-    fn memory_bytes(&self) -> usize {
-        let Size { steps, bytes } = self.size();
-        let read_bytes = self.overlay.snapshot().map_or(0, |snapshot| snapshot.bytes());
-        steps * ENTRY_BYTES + 2 * bytes + self.overlay.reads().bytes() + read_bytes
     }
 }
 

@@ -18,9 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
+use breccia_node::{TableStep, Transactions};
 use breccia_postgres_dialect::Scope;
-use breccia_postgres_dialect::write::{Drawn, LIGHT_BYTES_MAX, Operation, Outcome, Write};
+use breccia_postgres_dialect::write::{
+    Drawn, Isolation, LIGHT_BYTES_MAX, Operation, Outcome, Write,
+};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
+use breccia_types::transaction::Step;
 use breccia_types::{Actor, RequestError, Right, Table, TableId};
 use futures::future::{BoxFuture, FutureExt};
 use tokio::time::{Instant, sleep, timeout};
@@ -28,14 +32,18 @@ use tokio::time::{Instant, sleep, timeout};
 pub use evaluator::PassEvaluator;
 
 use self::edits::{EditList, Prepared, too_large};
+pub(crate) use self::modify::bytes_of;
+pub(crate) use self::results::{RowDecoder, check_result};
 use crate::duplicates::describe_edits;
 use crate::errors::{definite, error_of, unknown_outcome};
 use crate::queries::row_bytes;
 use crate::request::canceled;
-use crate::{Request, Statements};
+use crate::{Request, Statements, Transaction};
 
 /// How long a statement is planned again while other writes change the rows that it has read.
 const CONTENTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The attempts that need no pause, because each finds the rows that the last one has locked.
+const PROMPT_ATTEMPTS: usize = 3;
 /// The upper bounds of the random pauses before such retries.
 const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
     .with_min_delay(Duration::from_millis(2))
@@ -94,7 +102,7 @@ impl Statements {
             let mut execution =
                 Execution { statements: self, write, prepared, table, request, drawn };
             if !write.is_by_key() {
-                self.check_may_write(write)?;
+                self.check_may_write(&write.table.name)?;
             }
             if is_non_atomic(write, request) || loads_private_copy(write, request) {
                 return execution.non_atomic().boxed().await;
@@ -117,8 +125,7 @@ impl Statements {
 
     /// Rejects a user who may write no key at all, even if no row matches. The commit checks each
     /// key.
-    fn check_may_write(&self, write: &Write) -> Result<()> {
-        let name = &write.table.name;
+    pub(crate) fn check_may_write(&self, name: &str) -> Result<()> {
         if self
             .node
             .access()
@@ -185,23 +192,67 @@ impl Execution<'_> {
         {
             return Ok(outcome);
         }
-        let mut first_conflict = None;
-        let mut had_duplicate = false;
-        let mut backoff = BACKOFF.build();
-        loop {
-            let list = match self.plan().await {
-                Ok(list) => list,
-                Err(error) => return self.confirm(error).boxed().await,
-            };
-            if let Some(outcome) = self.commit(list, &mut had_duplicate).await? {
-                return Ok(outcome);
+        // A statement by itself needs no locks unless it meets another write.
+        if self.request.transaction.is_none()
+            && !self.write.locks_rows
+            && let Some(outcome) = self.attempt_unlocked().await?
+        {
+            return Ok(outcome);
+        }
+        self.lock_and_write().boxed().await
+    }
+
+    async fn attempt_unlocked(&self) -> Result<Option<Outcome>> {
+        let mut list = match self.plan().await {
+            Ok(list) => list,
+            Err(error) => return self.confirm(error).boxed().await.map(Some),
+        };
+        let steps = list.take_steps(&self.table);
+        self.commit(list, steps, self.statements.node.transactions().impatient()).await
+    }
+
+    async fn lock_and_write(&self) -> Result<Outcome> {
+        let begin = || self.statements.begin(Isolation::ReadCommitted, self.request.account);
+        let mut transaction = self.request.transaction.map_or_else(begin, Arc::clone);
+        let is_alone = self.request.transaction.is_none();
+        let mut pauses =
+            std::iter::repeat_n(None, PROMPT_ATTEMPTS).chain(BACKOFF.build().map(Some));
+        let (mut first_pause, mut had_duplicate) = (None, false);
+        let result = loop {
+            let attempt = self.attempt_locked(&transaction, &mut had_duplicate).await;
+            if let Some(result) = attempt.transpose() {
+                break result;
             }
-            if first_conflict.get_or_insert_with(Instant::now).elapsed() > CONTENTION_TIMEOUT {
+            // Its commit has failed.
+            if is_alone && transaction.has_written(self.table.id) {
+                transaction = begin();
+            }
+            let Some(pause) = pauses.next().flatten() else { continue };
+            if first_pause.get_or_insert_with(Instant::now).elapsed() > CONTENTION_TIMEOUT {
                 let message = "concurrent writes kept changing the rows of this statement";
-                return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
+                break Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
                     .with_hint("Run it again, change fewer rows, or use the non-atomic mode."));
             }
-            sleep(backoff.next().unwrap_or_default().mul_f64(rand::random())).await;
+            sleep(pause.mul_f64(rand::random())).await;
+        };
+        if is_alone {
+            transaction.locks.release_all(matches!(result, Ok(Outcome::Done(_)))).done().await;
+        }
+        result
+    }
+
+    /// Returns `None` if a row has changed since the planning.
+    async fn attempt_locked(
+        &self,
+        transaction: &Arc<Transaction>,
+        had_duplicate: &mut bool,
+    ) -> Result<Option<Outcome>> {
+        let request = Request { transaction: Some(transaction), ..self.request };
+        let table = Arc::clone(&self.table);
+        let execution = Execution { request, table, drawn: Drawn::default(), ..*self };
+        match execution.plan().await {
+            Ok(list) => self.buffer(list, transaction, had_duplicate).await,
+            Err(error) => self.confirm(error).boxed().await.map(Some),
         }
     }
 
@@ -231,22 +282,23 @@ impl Execution<'_> {
     /// Returns `None` if a guard has failed.
     async fn commit(
         &self,
-        mut list: EditList,
-        had_duplicate: &mut bool,
+        list: EditList,
+        steps: Vec<TableStep>,
+        transactions: Transactions<'_>,
     ) -> Result<Option<Outcome>> {
         if self.request.cancel.is_cancelled() {
             return Err(canceled());
         }
-        if let Some(transaction) = self.request.transaction {
-            return self.buffer(list, transaction, had_duplicate).boxed().await;
+        let mut sent = Vec::new();
+        if self.write.table.schema.as_ref().is_some_and(|it| it.has_uniques()) {
+            sent.extend(steps.iter().filter_map(|it| match &it.step {
+                Step::Edit(edit) if it.table.id == self.table.id => Some(edit.clone()),
+                _ => None,
+            }));
         }
-        let has_uniques = self.write.table.schema.as_ref().is_some_and(|it| it.has_uniques());
-        let sent = if has_uniques { list.edits.clone() } else { Vec::new() };
-        let steps = list.take_steps(&self.table);
         if steps.is_empty() {
-            self.statements.check_may_write(self.write)?;
+            self.statements.check_may_write(&self.write.table.name)?;
         }
-        let transactions = self.statements.node.transactions();
         let mut result =
             transactions.edit_with_arbiters(steps, self.request.id, self.arbiters()).await;
         if let Err(RequestError::Violation(found)) = &mut result

@@ -171,6 +171,7 @@ impl Wiring {
         Splitter {
             replicas: Arc::clone(&self.node.inner.storage.replicas),
             meta: self.node.inner.cluster.meta.clone(),
+            locks: Arc::clone(&self.node.inner.transactions.locks),
             prepare_on: self
                 .rpc(|(shard, children)| Ask::PrepareSplit { shard, children }, |_| Some(())),
         }

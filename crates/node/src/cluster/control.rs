@@ -39,6 +39,7 @@ use crate::split::{BlockedSplit, SplitAt, SplitOutcome, SplitStatus};
 use crate::storage::disk_health::DiskReport;
 pub(crate) use crate::storage::led::{LedShard, MembersSeen};
 use crate::transactions::advisory;
+use crate::transactions::locks::Succession;
 use crate::transactions::status::Overdue;
 
 /// The transport method for [`Ask::Join`], which a node may call before it belongs to a cluster.
@@ -160,8 +161,10 @@ pub(crate) enum Ask {
     Cancel { key: u64 },
     /// List or interrupt PostgreSQL connections.
     Connections { request: ConnectionRequest },
-    /// List the advisory locks of all connections.
+    /// List the locks of all connections.
     Locks,
+    /// Keep the row locks of a leader that is about to hand over or split its shard.
+    InheritLocks { succession: Succession },
     /// Report whether a claim on an advisory lock has ended.
     Claim { probe: advisory::Probe },
     /// Report whether the node still coordinates the attempt of a transaction that has this id.

@@ -29,6 +29,7 @@ use crate::base::outcome::applied;
 use crate::inspect::Collector;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
+use crate::storage::row_locks::Standing;
 use crate::transactions::NodeCluster;
 use crate::transactions::unique::claim_page;
 
@@ -229,8 +230,11 @@ impl<'w> Job<'w> {
             self.claim(shard, &page).await?;
         }
         let deadline = Instant::now() + PAGE_TIMEOUT;
-        let written =
-            worker.collector.router.write(shard.id(), vec![page.command()], deadline).await;
+        let mut command = page.command();
+        if !matches!(self.definition.work, Work::Edit(_)) {
+            command = Standing::Exempt.wrap(&command);
+        }
+        let written = worker.collector.router.write(shard.id(), vec![command], deadline).await;
         drop(memory);
         let reply = written.and_then(|outcomes| applied(shard.id(), outcomes.into_iter().next()));
         let reply = reply.map_err(|error| error.to_string())?;

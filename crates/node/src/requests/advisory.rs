@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use breccia_types::connection::Signal;
 use breccia_types::kv::Row;
-use breccia_types::lock::Lock;
 use breccia_types::{NodeId, RequestError, Table};
 use futures::future::{BoxFuture, FutureExt};
 
@@ -68,15 +67,6 @@ impl LockHost for NodeHost {
             match self.0.cluster().ask_node(to, Ask::Claim { probe }, within).await {
                 Ok(Answer::Claim { state }) => Some(state),
                 _ => None,
-            }
-        })
-    }
-
-    fn locks_of(&self, node: NodeId, within: Duration) -> BoxFuture<'_, Vec<Lock>> {
-        Box::pin(async move {
-            match self.0.cluster().ask_node(node, Ask::Locks, within).await {
-                Ok(Answer::Connections { locks, .. }) => locks,
-                _ => Vec::new(),
             }
         })
     }

@@ -29,6 +29,7 @@ use crate::requests::workers::WorkerPool;
 use crate::storage::health::NodeHealth;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
+use crate::storage::row_locks::{self, Standing, UNLOCKED};
 use crate::storage::waits::WaitError;
 
 /// How recently a replica must have heard from its leader for clients to be redirected to that
@@ -109,6 +110,7 @@ impl LocalShards for LocalExecutor {
                         .await
                 }
                 breccia_lookup::SERVICE_ID => local.serve_selections(shard, read).await,
+                row_locks::SERVICE_ID => local.serve_lock_call(shard, read.request).await,
                 rows::SERVICE_ID => local.serve_observed(shard, read).await,
                 rules::SERVICE_ID => local.read_feed(shard, read.request).await,
                 _ => local.read_encoded(shard, read).await,
@@ -147,14 +149,16 @@ impl LocalExecutor {
     fn submit(
         &self,
         shard: ShardId,
-        commands: Vec<Command>,
+        mut commands: Vec<Command>,
         deadline: Option<Instant>,
     ) -> Result<Queued, LocalError> {
+        let standing = Standing::take_from(&mut commands).map_err(malformed)?;
         let found = self.writable(shard, &commands)?;
         let health = Arc::clone(&self.health);
         let failed = move |error| not_run(shard, error, health.is_closing());
-        let queued =
-            found.submit(commands, &self.services, &self.clock, deadline).map_err(&failed)?;
+        let queued = found
+            .submit((commands, standing), &self.services, &self.clock, deadline)
+            .map_err(&failed)?;
         // The commands of a proposal are consecutive, so they are all on the same side of a seal.
         let outcomes = queued.map_err(failed).map(|outcomes| match outcomes.as_deref() {
             Ok([Err(Rejected::Sealed { .. }), ..]) => Err(splitting()),
@@ -447,6 +451,7 @@ impl LocalShard {
 pub(super) fn not_run(shard: ShardId, error: WaitError, is_closing: bool) -> LocalError {
     match error {
         WaitError::TimedOut => RequestError::LockTimeout { shard }.into(),
+        WaitError::Locked => RequestError::GuardFailed { index: UNLOCKED as usize }.into(),
         WaitError::Sealed => splitting(),
         WaitError::Log(error) => not_proposed(shard, error, is_closing),
     }

@@ -17,6 +17,7 @@ pub(crate) mod read;
 mod records;
 pub(crate) mod reduce;
 pub(crate) mod route;
+mod row_locks;
 pub(crate) mod scan;
 pub(crate) mod schemas;
 pub(crate) mod selections;

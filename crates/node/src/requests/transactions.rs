@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use breccia_types::access::Keys;
+use breccia_types::lock::Lock;
 use breccia_types::table::RowKind;
 use breccia_types::transaction::Step;
 use breccia_types::{RequestError, Right, Table};
@@ -14,12 +15,12 @@ use super::check::{check, check_expiry, check_key, needs};
 use crate::base::reasons::Reasons;
 use crate::cluster::control::{Answer, Ask, ask};
 use crate::node::Node;
-use crate::rpc::Rpc;
+use crate::rpc::{AskError, Rpc};
 use crate::shared::NodeShared;
-use crate::transactions::advisory::Registry;
+use crate::transactions::locks::{Locks, Succession};
 use crate::transactions::unique::Upkeep;
 use crate::transactions::{
-    Caller, Coordinators, Handle, Liveness, NodeCluster, Resolver, Transactions,
+    Caller, Coordinators, Handle, Liveness, NodeCluster, Resolver, Sender, Transactions,
 };
 
 pub(crate) fn start(shared: &NodeShared, requests: &super::Handle) -> Handle {
@@ -44,20 +45,43 @@ pub(crate) fn start(shared: &NodeShared, requests: &super::Handle) -> Handle {
     let resolver = Resolver::new(Arc::clone(&cluster));
     shared.tasks.spawn("transaction-resolver", resolver.clone().run(shared.tasks.stop.clone()));
     shared.tasks.spawn("unique-upkeep", Upkeep::new(&cluster).run(shared.tasks.stop.clone()));
+    let locks = Arc::new(start_locks(shared, &cluster));
+    shared.tasks.spawn("lock-upkeep", Arc::clone(&locks).run(shared.tasks.stop.clone()));
     let coordinators = Coordinators::new(
-        Arc::clone(&cluster),
+        Arc::clone(&locks),
         Arc::clone(&shared.activity),
         shared.request_memory.clone(),
         shared.tasks.stop.clone(),
     );
-    Handle { cluster, coordinators, resolver, advisory: Registry::default() }
+    Handle { cluster, coordinators, resolver, locks }
+}
+
+fn start_locks(shared: &NodeShared, cluster: &Arc<NodeCluster>) -> Locks {
+    let transport = Arc::clone(&shared.transport);
+    let list: Rpc<(), Vec<Lock>> = Arc::new(move |to, (), timeout| {
+        let transport = Arc::clone(&transport);
+        Box::pin(async move {
+            match ask(transport.as_ref(), to, &Ask::Locks, timeout).await? {
+                Answer::Connections { locks, .. } => Ok(locks),
+                _ => Err(AskError::unexpected()),
+            }
+        })
+    });
+    let transport = Arc::clone(&shared.transport);
+    let bequeath: Rpc<Succession, ()> = Arc::new(move |to, succession, timeout| {
+        let transport = Arc::clone(&transport);
+        Box::pin(async move {
+            ask(transport.as_ref(), to, &Ask::InheritLocks { succession }, timeout).await.map(drop)
+        })
+    });
+    Locks::new(Arc::clone(cluster), list, bequeath)
 }
 
 impl Node {
     /// Returns the interface for transactions, which can span tables and shards.
     #[must_use]
     pub fn transactions(&self) -> Transactions<'_> {
-        Transactions { caller: self, handle: &self.inner.transactions }
+        Transactions { caller: self, handle: &self.inner.transactions, sender: Sender::Patient }
     }
 }
 

@@ -25,6 +25,7 @@ use crate::storage::deriving::slot_rules;
 use crate::storage::led::LedShard;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::LocalReplicas;
+use crate::transactions::locks::Locks;
 
 /// How long a node may take to link the files for the children.
 const PREPARED_WITHIN: Duration = Duration::from_secs(30);
@@ -37,6 +38,7 @@ const LOOKED_EVERY: Duration = Duration::from_millis(250);
 pub(crate) struct Splitter {
     pub(crate) replicas: Arc<LocalReplicas>,
     pub(crate) meta: MetaLog,
+    pub(crate) locks: Arc<Locks>,
     /// Calls [`Splitter::prepare`] on a member.
     pub(crate) prepare_on: Rpc<(ShardId, [ShardId; 2]), ()>,
 }
@@ -103,6 +105,7 @@ impl Splitter {
         if local.data.level() < Level::PREVIOUS_RELEASE {
             return Err("it has not reached the cluster's feature level yet".to_owned());
         }
+        let _handover = self.locks.bequeath_to_children(local).await;
         // A write that were queued behind the seal could not be retried in its client's order.
         let _closed = local.data.close_to_writes().ok_or("it is being split already")?;
         if local.group.group_status().members.is_changing {

@@ -18,6 +18,7 @@ pub(crate) mod open_files;
 mod purges;
 pub(crate) mod replica;
 pub(crate) mod replicas;
+pub(crate) mod row_locks;
 mod scrub;
 pub(crate) mod space;
 mod start;

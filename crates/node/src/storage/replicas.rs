@@ -165,7 +165,17 @@ impl LocalReplicas {
         self.claim(shard, own.replica).await?;
         let (machines, state, parent) =
             (Arc::clone(&self.machines), Arc::clone(state), split.parent);
-        let deriving = move || machines.derive(&state, &split, (shard, own));
+        let deriving = move || {
+            let readiness = machines.derive(&state, &split, (shard, own))?;
+            let parent = machines.shards.read().get(&parent).cloned();
+            if let Some((parent, slots)) = parent.zip(state.placement.slot_range(shard))
+                && readiness == Readiness::Ready
+                && machines.engine.shards().contains(&shard)
+            {
+                parent.waits.pass_to_child(&machines.data(shard)?.waits, &slots);
+            }
+            Ok::<_, StoreError>(readiness)
+        };
         if tokio::task::spawn_blocking(deriving).await?? == Readiness::Waiting {
             return Ok(());
         }

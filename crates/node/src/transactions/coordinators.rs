@@ -10,7 +10,7 @@ use breccia_activity::Activity;
 use breccia_resources::memory::{Account, MemoryPool, REQUEST_COPIES, Reservation};
 use breccia_ring::slot_of;
 use breccia_shard::transactions::{Identity, PlacedStep};
-use breccia_transactions::{Transaction, commit};
+use breccia_transactions::Transaction;
 use breccia_types::edit::Edited;
 use breccia_types::transaction::Committed;
 use breccia_types::{RequestError, RequestId, Slot};
@@ -23,7 +23,9 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::locks::Locks;
 use super::popularity::Popularity;
+use super::sender::{Sender, commit_as};
 use super::status::Outcomes;
 use super::unique::BUSY;
 use super::{NodeCluster, TableStep};
@@ -41,6 +43,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The coordinators on one node.
 pub(crate) struct Coordinators {
     pub(super) cluster: Arc<NodeCluster>,
+    locks: Arc<Locks>,
     activity: Arc<Activity>,
     memory: MemoryPool,
     stop: CancellationToken,
@@ -60,13 +63,14 @@ struct Attached<'a> {
 
 impl Coordinators {
     pub(crate) fn new(
-        cluster: Arc<NodeCluster>,
+        locks: Arc<Locks>,
         activity: Arc<Activity>,
         memory: MemoryPool,
         stop: CancellationToken,
     ) -> Self {
         Self {
-            cluster,
+            cluster: Arc::clone(&locks.cluster),
+            locks,
             activity,
             memory,
             stop,
@@ -95,7 +99,7 @@ impl Coordinators {
             lock_timeout: None,
             validator: None,
         };
-        match self.coordinate(transaction, 0, &[]).await {
+        match self.coordinate(transaction, Sender::Patient, 0, &[]).await {
             // The client has no plan to change, and only needs to retry.
             Err(RequestError::SchemaChanged { .. }) => Err(BUSY),
             result => result.map(|edited| Committed { at: edited.at }),
@@ -106,6 +110,7 @@ impl Coordinators {
     pub(super) async fn attach(
         &self,
         transaction: Transaction,
+        sender: Sender,
         extra_bytes: usize,
     ) -> Result<Edited, RequestError> {
         let running = self.running.token();
@@ -115,12 +120,12 @@ impl Coordinators {
         let data_bytes = transaction.steps.iter().map(|it| it.step.bytes()).sum();
         let step_bytes = transaction.steps.len() * STEP_BYTES + extra_bytes;
         let memory = (step_bytes > UNCHARGED_BYTES).then(|| self.charge(step_bytes));
-        let cluster = Arc::clone(&self.cluster);
+        let locks = Arc::clone(&self.locks);
         let mut attached = Attached { owner: self, work: None, data_bytes };
         let work = attached.work.insert(Box::pin(async move {
             let _running = running;
             let _memory = memory;
-            commit(cluster.as_ref(), transaction).await
+            commit_as(&locks, sender, transaction).await
         }));
         let result = self.stop.run_until_cancelled(work).await;
         attached.work = None;

@@ -14,7 +14,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::{TableStep, Transactions, validation};
+use super::row_locks::RowLocks;
+use super::{Sender, TableStep, Transactions, validation};
 use crate::base::context;
 
 /// The memory that is charged for a returned row, whose size is not known in advance.
@@ -49,6 +50,25 @@ impl StatementId {
 
 #[doc(hidden)]
 impl<'a> Transactions<'a> {
+    /// Returns an empty set of row locks, for one transaction.
+    #[must_use]
+    pub fn row_locks(self) -> RowLocks {
+        RowLocks::new(Arc::clone(&self.handle.locks))
+    }
+
+    /// Makes edits fail like a guard if an open transaction has locked one of their rows.
+    #[must_use]
+    pub const fn impatient(self) -> Self {
+        Self { sender: Sender::Impatient, ..self }
+    }
+
+    /// Lets edits pass these locks, and makes them fail like a guard if the locks are lost. With
+    /// `releases`, the shards that take part in the commit release their locks.
+    #[must_use]
+    pub const fn holding(self, locks: &'a RowLocks, releases: bool) -> Self {
+        Self { sender: Sender::Holder { locks, releases }, ..self }
+    }
+
     /// Applies all edits or none. The steps may include checks, but no other writes. If `id` has a
     /// result or a violation, that is returned whatever the steps are. Without an id, nothing is
     /// retried once it may have been applied.
@@ -105,6 +125,14 @@ impl<'a> Transactions<'a> {
             self.caller.check_permission(table, &step)?;
             self.caller.check_row(table, &step)?;
         }
+        self.check_table(table)
+    }
+
+    /// Checks that transactions can use a table.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] for the table of a service, of Redis or of the system.
+    pub fn check_table(self, table: &Table) -> Result<(), RequestError> {
         validation::check_table(&self.handle.cluster.view, table)
     }
 
@@ -170,7 +198,7 @@ impl<'a> Transactions<'a> {
         }
         let mut fence = None;
         if let Some(generation) = context::lock_generation() {
-            let found = self.handle.advisory.fence(self.handle.cluster.node, generation);
+            let found = self.handle.locks.advisory.fence(self.handle.cluster.node, generation);
             let (check, pending) = found.ok_or(RequestError::GuardFailed { index: steps.len() })?;
             steps.push(check);
             fence = Some(pending);
@@ -185,7 +213,9 @@ impl<'a> Transactions<'a> {
             let hottest = self.handle.coordinators.popularity.lock().record(&transaction.steps);
             transaction.home = transaction.home.or(hottest);
         }
-        let edited = self.handle.coordinators.coordinate(transaction, extra_bytes, arbiters).await;
+        let sender = self.sender.to_shared();
+        let edited =
+            self.handle.coordinators.coordinate(transaction, sender, extra_bytes, arbiters).await;
         if let Some(fence) = fence
             && !edited.as_ref().is_err_and(is_unknown)
         {

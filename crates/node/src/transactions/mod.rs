@@ -9,9 +9,12 @@ mod cluster;
 mod coordinators;
 mod edits;
 mod liveness;
+pub(crate) mod locks;
 mod popularity;
 mod resolver;
+pub(crate) mod row_locks;
 mod schedule;
+mod sender;
 pub(crate) mod status;
 #[cfg(test)]
 mod tests;
@@ -24,6 +27,7 @@ use std::sync::{Arc, Weak};
 use breccia_activity::trace;
 use breccia_shard::transactions::Attempt;
 use breccia_types::limits::SWITCHES_MAX;
+use breccia_types::lock::Lock;
 use breccia_types::transaction::{Committed, Step};
 use breccia_types::{Command, Outcome, RequestError, RequestId, ShardId, Table};
 use bytes::Bytes;
@@ -35,6 +39,7 @@ pub(crate) use self::coordinators::Coordinators;
 pub use self::edits::StatementId;
 pub(crate) use self::liveness::Liveness;
 pub(crate) use self::resolver::Resolver;
+pub(crate) use self::sender::Sender;
 pub use self::status::{StoredTransactions, TransactionMetrics};
 use crate::base::context;
 use crate::base::reasons::Reasons;
@@ -54,6 +59,7 @@ pub struct TableStep {
 pub struct Transactions<'a> {
     pub(crate) caller: &'a dyn Caller,
     pub(crate) handle: &'a Handle,
+    pub(crate) sender: Sender<&'a row_locks::RowLocks>,
 }
 
 /// The state of a node's transactions.
@@ -61,7 +67,7 @@ pub(crate) struct Handle {
     pub(crate) cluster: Arc<NodeCluster>,
     pub(crate) coordinators: Coordinators,
     pub(crate) resolver: Resolver,
-    pub(crate) advisory: advisory::Registry,
+    pub(crate) locks: Arc<locks::Locks>,
 }
 
 /// The tables and the permissions of the client that has sent a transaction.
@@ -233,6 +239,23 @@ impl<'a> Transactions<'a> {
     pub fn hold(self, attempt: &Attempt) -> impl Send + Sync + use<> {
         self.handle.cluster.liveness.begin(attempt);
         Held { cluster: Arc::downgrade(&self.handle.cluster), attempt: *attempt }
+    }
+
+    /// Returns the locks that this node's clients hold or wait for, for tests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn locks(self) -> Vec<Lock> {
+        self.handle.locks.local()
+    }
+
+    /// Forgets the row locks in the shards that this node leads, as a failover does, for tests.
+    #[doc(hidden)]
+    pub fn lose_row_locks(self) {
+        for shard in self.handle.cluster.shards.load().values() {
+            for owner in shard.row_owners(Instant::now()) {
+                shard.revoke_rows(owner, true);
+            }
+        }
     }
 
     /// Stops or resumes the resolution of abandoned transactions on this node, for tests.

@@ -10,7 +10,7 @@ use breccia_postgres_dialect::explain;
 use breccia_postgres_dialect::reading::Reader;
 use breccia_postgres_dialect::statement::CopyTarget;
 use breccia_postgres_dialect::write::{Host, Isolation, Outcome, Write, WriteOptions};
-use breccia_postgres_dialect::{Catalog, Translation, UserTable};
+use breccia_postgres_dialect::{Analyzed, Catalog, Translation, UserTable};
 use breccia_postgres_values::{Error, Result, Type, Value};
 use breccia_resources::memory::Account;
 use breccia_types::connection::{Connections, Signal};
@@ -120,6 +120,23 @@ pub trait Database: Send + Sync {
         _tables: &[Arc<UserTable>],
         _options: QueryOptions,
     ) -> Option<Box<dyn Reader>> {
+        None
+    }
+
+    /// Checks the user's permissions, and runs a query that has a locking clause.
+    fn locked_rows<'a>(
+        &'a self,
+        _query: &'a Arc<Analyzed>,
+        _request: WriteRequest<'a>,
+    ) -> BoxFuture<'a, Result<Vec<Vec<Value>>>> {
+        Box::pin(async { Err(Error::unsupported("locking rows")) })
+    }
+
+    /// Releases the row locks after a mark of the buffer, ahead of the rollback to it.
+    fn release_rows(&self, _mark: u64) {}
+
+    /// Returns a wait for the releases of row locks that are under way, if there are any.
+    fn releases(&self) -> Option<BoxFuture<'static, ()>> {
         None
     }
 

@@ -180,6 +180,9 @@ impl<'a> Connection<'a> {
 
     async fn ready(&mut self) -> Result<()> {
         self.forget_statement();
+        if let Some(releases) = self.client.database.releases() {
+            releases.await;
+        }
         self.report_settings()?;
         let status = match self.transaction.as_ref().map(|transaction| transaction.block) {
             None => TransactionStatus::Idle,

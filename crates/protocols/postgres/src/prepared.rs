@@ -68,7 +68,7 @@ pub(crate) struct Script {
 
 /// An analyzed query.
 pub(crate) struct Plan {
-    pub(crate) analyzed: Analyzed,
+    pub(crate) analyzed: Arc<Analyzed>,
     pub(crate) columns: Arc<[Output]>,
     pub(crate) is_local: bool,
     /// Whether translating the query, or running it if it is local, is light work.
@@ -259,7 +259,7 @@ impl Plan {
             is_light: is_light
                 && expressions <= LIGHT_EXPRESSIONS_MAX
                 && constant_bytes <= LIGHT_VALUES_BYTES_MAX,
-            analyzed,
+            analyzed: Arc::new(analyzed),
             names,
             memory,
         })

@@ -132,6 +132,18 @@ impl RaftGroup {
         waiting.unwrap_or_else(|| ReadBarrier::refused(self.shared.not_running().into()))
     }
 
+    /// Waits until this leader has applied everything that was proposed before the call. This adds
+    /// no entry to the log.
+    ///
+    /// # Errors
+    /// Fails if the replica stops being the leader first.
+    pub async fn settle(&self) -> Result<(), ProposeError> {
+        if self.shared.queue.waiting() > 0 {
+            return self.propose(Vec::new()).await.map(drop);
+        }
+        self.drain().await.or(Err(ProposeError::NoQuorum))
+    }
+
     /// The last applied entry, unless the replica's log has later ones. The leader's log may still
     /// have some. Cheap enough to call for every request.
     #[must_use]

@@ -10,7 +10,6 @@ use breccia_postgres_values::{Modifier, Result, SqlState, Type, Value, meter};
 use super::asof::Asof;
 use super::ctes::CteEntry;
 use super::lifting::Lifting;
-use super::locking::Locking;
 use super::namespace::Range;
 use super::select::Target;
 use super::{UNTYPED_LIST, fail};
@@ -54,9 +53,10 @@ pub(crate) struct Analyzer<'a> {
     pub(super) subquery_names: HashMap<u32, String>,
     /// Whether a collation was named in which only ASCII letters have a case.
     pub(super) has_ascii_collation: bool,
-    /// Whether the outermost query is a statement of its own, and so may lock rows.
+    /// Whether queries may lock rows here.
     pub(super) may_lock: bool,
-    pub(super) locking: Option<Locking>,
+    /// The number of queries that do.
+    pub(super) lock_count: u32,
     /// `None` unless the result becomes a template.
     pub(super) lifting: Option<Lifting<'a>>,
     steps: Cell<usize>,
@@ -177,7 +177,7 @@ impl<'a> Analyzer<'a> {
             subquery_names: HashMap::new(),
             has_ascii_collation: false,
             may_lock: false,
-            locking: None,
+            lock_count: 0,
             lifting: None,
             steps: Cell::new(0),
             steps_max: STEPS_MAX,

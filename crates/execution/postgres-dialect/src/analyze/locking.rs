@@ -1,27 +1,17 @@
-//! `for update` and `for share`, which make a query also return the stored rows behind its result.
+//! The locking clauses, such as `for update`.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use breccia_postgres_values::{Error, Result, SqlState};
 
 use super::analyzer::Analyzer;
 use super::fail;
 use crate::UserTable;
+use crate::locking::{LockedTable, Locking, Patience, statement_of};
 use crate::syntax::ast::Lock;
 use crate::tree::{
-    Body, Column, Distinct, Expr, JoinKind, Output, Query, Select, Source, TableView,
+    Body, Column, Distinct, Expr, ExprKind, JoinKind, Query, Select, Source, TableView,
 };
-
-/// The locking clauses of a statement.
-#[derive(Clone, Debug)]
-pub(crate) struct Locking {
-    /// The statement's name in messages.
-    pub statement: &'static str,
-    /// The ids of the locked tables. A self-join repeats an id.
-    pub tables: Vec<u32>,
-    /// `_key` and `_value` for each of `tables`.
-    columns: Vec<Column>,
-}
 
 /// A source that is not a join.
 struct Leaf<'q> {
@@ -31,34 +21,51 @@ struct Leaf<'q> {
 }
 
 impl Analyzer<'_> {
-    /// Analyzes the locking clauses of the current query.
-    pub(super) fn lock(&mut self, locks: &[Lock], query: &Query) -> Result<()> {
-        let Some(&Lock { statement, .. }) = locks.first() else { return Ok(()) };
-        let unsupported = |place: &str| Error::unsupported(format!("{statement} {place}"));
-        if !self.may_lock || self.outer.len() > 1 {
-            return Err(unsupported("within another query or a write"));
-        }
+    /// Analyzes the locking clauses of the current query, which `outer_columns` precede.
+    pub(super) fn lock(
+        &mut self,
+        locks: &[Lock],
+        query: &mut Query,
+        outer_columns: usize,
+    ) -> Result<()> {
+        let Some(first) = locks.first() else { return Ok(()) };
+        let unsupported =
+            |place: &str| Error::unsupported(format!("{} {place}", statement_of(first.mode)));
         let mut leaves = Vec::new();
         if let Some(from) = &plain_select(query).map_err(unsupported)?.from {
             add_leaves(from, false, &mut leaves);
         }
-        let mut named = BTreeSet::new();
-        for name in BTreeSet::from_iter(locks.iter().flat_map(|lock| &lock.tables)) {
+        let mut named = Vec::new();
+        for (lock, name) in
+            locks.iter().flat_map(|lock| lock.tables.iter().map(move |it| (lock, it)))
+        {
+            self.spend(leaves.len())?;
             let position = self.leaf_named(name, &leaves)?;
-            named.insert(position.ok_or_else(|| unsupported("of anything but a user's table"))?);
+            named.push((
+                position.ok_or_else(|| unsupported("of anything but a user's table"))?,
+                lock,
+            ));
         }
-        let locks_all = locks.iter().any(|lock| lock.tables.is_empty());
-        let mut locking = Locking { statement, tables: Vec::new(), columns: Vec::new() };
+        let mut tables = Vec::new();
         for (position, leaf) in leaves.iter().enumerate() {
+            let own = named.iter().filter(|(at, _)| *at == position).map(|(_, lock)| *lock);
+            let clauses = own.chain(locks.iter().filter(|lock| lock.tables.is_empty()));
+            let strongest = clauses
+                .map(|it| (it.mode, it.patience))
+                .reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)));
+            let Some((mode, patience)) = strongest else { continue };
             match leaf.source {
-                _ if !locks_all && !named.contains(&position) => {}
                 // PostgreSQL does not lock these either.
                 Source::Cte { .. } | Source::Function { .. } => {}
                 _ if leaf.is_optional => {
                     return Err(unsupported("on the nullable side of an outer join"));
                 }
                 Source::Table { table, view: TableView::Current, columns, .. } => {
-                    locking.add(table, columns)?;
+                    let row = [
+                        column_named(table, columns, UserTable::KEY)?,
+                        column_named(table, columns, "_value")?,
+                    ];
+                    tables.push(LockedTable { table: Arc::clone(table), mode, patience, row });
                 }
                 _ => {
                     return Err(unsupported("on a subquery, a system table or a table's history")
@@ -66,7 +73,25 @@ impl Analyzer<'_> {
                 }
             }
         }
-        self.locking = Some(locking);
+        if tables.is_empty() {
+            return Ok(());
+        }
+        if !self.may_lock {
+            return Err(unsupported("in this position"));
+        }
+        if query
+            .contains(&|it| matches!(it.kind, ExprKind::Column(id) if id.index() < outer_columns))
+        {
+            return Err(unsupported("in a subquery that reads the enclosing query"));
+        }
+        if query.with_ties && tables.iter().any(|it| it.patience == Patience::Skip) {
+            return fail(
+                SqlState::SYNTAX_ERROR,
+                "SKIP LOCKED and WITH TIES options cannot be used together",
+            );
+        }
+        self.lock_count += 1;
+        query.locking = Some(Arc::new(Locking { number: self.lock_count, tables }));
         Ok(())
     }
 
@@ -108,30 +133,7 @@ fn add_leaves<'q>(source: &'q Source, is_optional: bool, leaves: &mut Vec<Leaf<'
     }
 }
 
-impl Locking {
-    fn add(&mut self, table: &UserTable, columns: &[Column]) -> Result<()> {
-        for name in [UserTable::KEY, "_value"] {
-            let column = table.position(name).and_then(|position| columns.get(position));
-            let missing = || Error::internal(format_args!("a table has no column {name}"));
-            self.columns.push(*column.ok_or_else(missing)?);
-        }
-        self.tables.push(table.id);
-        Ok(())
-    }
-
-    /// Returns the statement's query, with the keys and values after its outputs.
-    pub(crate) fn extend(&self, query: &Query) -> Query {
-        let mut query = query.clone();
-        let width = query.outputs.len();
-        if let Body::Select(select) = &mut query.body {
-            select.targets.splice(width..width, self.columns.iter().copied().map(Expr::from));
-        }
-        for key in query.order_by.iter_mut().filter(|key| key.target >= width) {
-            key.target += self.columns.len();
-        }
-        for &Column { ty, modifier, .. } in &self.columns {
-            query.outputs.push(Output { name: String::new(), ty, modifier, origin: None });
-        }
-        query
-    }
+fn column_named(table: &UserTable, columns: &[Column], name: &str) -> Result<Column> {
+    let column = table.position(name).and_then(|position| columns.get(position));
+    column.copied().ok_or_else(|| Error::internal(format_args!("a table has no column {name}")))
 }

@@ -38,6 +38,7 @@ impl<'a> Analyzer<'a> {
     ) -> Result<Box<Query>> {
         self.outer.push(std::mem::take(&mut self.level));
         let visible_ctes = self.ctes.len();
+        let outer_columns = self.columns.len();
         let ctes = self.with(syntax)?;
         let mut query = match &syntax.body {
             ast::Body::Select(select) => self.select(select, &syntax.order_by),
@@ -46,6 +47,7 @@ impl<'a> Analyzer<'a> {
         }?;
         query.ctes = ctes;
         self.final_clauses(syntax, &mut query)?;
+        self.lock(&syntax.locks, &mut query, outer_columns)?;
         // A lock needs the tables in the outermost `select`.
         if !syntax.order_by.is_empty() && syntax.locks.is_empty() {
             self.split_at_sort(&mut query)?;
@@ -63,6 +65,7 @@ impl<'a> Analyzer<'a> {
             query.outputs.get(target).map_or(Ok(()), |output| check_ordered(output.ty))?;
             add_order(&mut query.order_by, target, sort);
         }
+        let may_lock = std::mem::take(&mut self.may_lock);
         if let Some(offset) = &syntax.offset {
             query.offset = Some(self.invariant(offset, Type::INT8, "OFFSET")?);
         }
@@ -70,7 +73,8 @@ impl<'a> Analyzer<'a> {
             query.limit = Some(self.invariant(limit, Type::INT8, "LIMIT")?);
         }
         query.with_ties = syntax.with_ties;
-        self.lock(&syntax.locks, query)
+        self.may_lock = may_lock;
+        Ok(())
     }
 
     fn values(&mut self, nodes: &'a [Vec<Node>]) -> Result<Box<Query>> {
@@ -116,6 +120,10 @@ impl<'a> Analyzer<'a> {
                 reads = self.recursive_reads();
             }
             let mut right = self.open_query(&step.query, None)?;
+            if let Some(locking) = run.first.locking.as_ref().or(right.locking.as_ref()) {
+                let what = format!("{} with UNION, INTERSECT or EXCEPT", locking.statement());
+                return Err(Error::unsupported(what));
+            }
             let may_recurse = step.operator == SetOperator::Union
                 || (step.operator == SetOperator::Intersect && !step.is_all);
             if !may_recurse {
@@ -283,5 +291,6 @@ pub(super) fn plain(body: Body, outputs: Vec<Output>) -> Box<Query> {
         limit: None,
         with_ties: false,
         outputs,
+        locking: None,
     })
 }

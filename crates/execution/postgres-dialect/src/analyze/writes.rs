@@ -65,6 +65,7 @@ pub fn analyze(
 impl<'a> Analyzer<'a> {
     pub(crate) fn write(&mut self, syntax: &'a WriteSyntax) -> Result<Write> {
         let verb = syntax.verb();
+        self.may_lock = true;
         let syntax = &*syntax.0;
         let mut to = syntax.position.locate(self.destination(syntax))?;
         to.ctes = self.with(&syntax.with)?;
@@ -94,7 +95,9 @@ impl<'a> Analyzer<'a> {
             table: to.table,
             operation: clauses.operation,
             fixed_key: None,
-            needs_transaction: clauses.needs_transaction.or(returns.then_some("RETURNING")),
+            needs_transaction: (clauses.needs_transaction.or(returns.then_some("RETURNING")))
+                .or((self.lock_count > 0).then_some("a locking clause")),
+            locks_rows: self.lock_count > 0,
             is_light: false,
             cache: OnceLock::new(),
             verb,

@@ -21,7 +21,7 @@ use super::planner::{Plans, SelectPlan};
 use super::semijoin::exists_as_in;
 use super::suitability::Suitability;
 use super::table::TableScan;
-use crate::reading::{Access, BYTES_MAX, LockedRow, Path, Read, Reader, Retreat};
+use crate::reading::{Access, BYTES_MAX, Path, Read, Reader, Retreat};
 use crate::tree::Query;
 use crate::write::Host;
 use crate::{Analyzed, Scope};
@@ -134,9 +134,7 @@ pub(super) async fn execute_counting(
     }
     let outcome = Run::new(plan, parameters, counts).complete(host, reader).await?;
     plan.record(outcome.as_ref().err().copied());
-    let Ok(mut executed) = outcome else { return Ok(None) };
-    reader.finish(take_locked(&mut executed.rows, &analyzed.locked_tables())?)?;
-    Ok(Some(executed))
+    Ok(outcome.ok())
 }
 
 impl Plan {
@@ -148,7 +146,7 @@ impl Plan {
         if let Some(plan) = analyzed.plan.get() {
             return Ok(plan.as_ref());
         }
-        let query = analyzed.executed().into_owned();
+        let query = analyzed.query.clone();
         let plan = on_worker(host, move |_, budget| match Self::best(query, budget) {
             Ok(plan) => Ok(Some(Arc::new(plan))),
             Err(error) if error.state() == SqlState::STATEMENT_TOO_COMPLEX => Ok(None),
@@ -352,20 +350,6 @@ pub(super) fn tables_of<'a, 'q>(select: &'a SelectPlan<'q>) -> Vec<&'a TableScan
         SelectPlan::Extremes(all) => all.iter().for_each(|(_, loops)| loops.tables(&mut found)),
     }
     found
-}
-
-/// Removes `_key` and `_value` of each locked table from the end of the rows.
-fn take_locked(rows: &mut [Vec<Value>], tables: &[u32]) -> Result<Vec<LockedRow>> {
-    let mut locked = Vec::new();
-    for row in rows {
-        for &table in tables.iter().rev() {
-            let Some((Value::Text(value), Value::Text(key))) = row.pop().zip(row.pop()) else {
-                return Err(Error::internal("a locked row lacks its key or its value"));
-            };
-            locked.push(LockedRow { table, key, value });
-        }
-    }
-    Ok(locked)
 }
 
 pub(super) async fn on_worker<T: Send + 'static>(

@@ -1,6 +1,8 @@
 //! The syntax tree of a query.
 
+use crate::locking::Patience;
 use breccia_postgres_values::{Error, Result};
+use breccia_types::lock::RowMode;
 
 use crate::tree::{FrameUnit, JoinKind, SetOperator};
 
@@ -236,8 +238,8 @@ pub(crate) struct Query {
 /// A clause such as `for update`.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Lock {
-    /// The statement's name in messages.
-    pub statement: &'static str,
+    pub mode: RowMode,
+    pub patience: Patience,
     /// The names after `of`. An empty list stands for all tables.
     pub tables: Vec<String>,
 }

@@ -5,6 +5,7 @@ mod columns;
 pub(crate) mod tree;
 
 use breccia_postgres_values::{Error, Result, Type};
+use breccia_types::lock::TableMode;
 
 use super::ast::{Name, Node};
 use super::{Parser, QuerySyntax, Token, TokenKind, syntax_error, tokenize};
@@ -49,6 +50,7 @@ pub(crate) fn statement(tokens: &[Token]) -> Result<Statement> {
                 .with_hint("Compute the number first, or use ALTER SEQUENCE … RESTART WITH.")
         })?,
         "truncate" => truncate(parser)?,
+        "lock" => lock(parser)?,
         "vacuum" => hint(parser, "VACUUM", &["full", "freeze", "verbose", "analyze", "analyse"])?,
         "analyze" | "analyse" => hint(parser, "ANALYZE", &["verbose"])?,
         verb => return Err(Error::unsupported(verb.to_uppercase())),
@@ -269,6 +271,27 @@ fn truncate(parser: &mut Parser<'_>) -> Result<Statement> {
     let restarts_identities = !parser.eat("continue identity") && parser.eat("restart identity");
     drop_behavior(parser);
     Ok(Statement::Truncate { names, restarts_identities })
+}
+
+fn lock(parser: &mut Parser<'_>) -> Result<Statement> {
+    const MODES: [(&str, TableMode); 8] = [
+        ("access share mode", TableMode::AccessShare),
+        ("row share mode", TableMode::RowShare),
+        ("row exclusive mode", TableMode::RowExclusive),
+        ("share update exclusive mode", TableMode::ShareUpdateExclusive),
+        ("share mode", TableMode::Share),
+        ("share row exclusive mode", TableMode::ShareRowExclusive),
+        ("exclusive mode", TableMode::Exclusive),
+        ("access exclusive mode", TableMode::AccessExclusive),
+    ];
+    parser.eat("table");
+    let names = parser.list(table_name)?;
+    let mut mode = TableMode::AccessExclusive;
+    if parser.eat("in") {
+        let found = MODES.into_iter().find(|(phrase, _)| parser.eat(phrase));
+        (_, mode) = found.ok_or_else(|| parser.unexpected())?;
+    }
+    Ok(Statement::Lock { names, mode, waits: !parser.eat("nowait") })
 }
 
 /// Without views and foreign keys, `cascade` and `restrict` have the same effect.

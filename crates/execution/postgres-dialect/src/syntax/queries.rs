@@ -1,6 +1,8 @@
 //! Queries and their clauses.
 
+use crate::locking::Patience;
 use breccia_postgres_values::Result;
+use breccia_types::lock::RowMode;
 
 use super::ast::{
     Body, Cte, Group, Item, Kind, Lock, Position, Query, Select, Sort, SourceKind, Step, Window,
@@ -222,23 +224,26 @@ impl Parser<'_> {
     }
 
     fn lock(&mut self) -> Result<Option<Lock>> {
-        let statement = if self.eat("for update") {
-            "SELECT FOR UPDATE"
+        let mode = if self.eat("for update") {
+            RowMode::Update
         } else if self.eat("for no key update") {
-            "SELECT FOR NO KEY UPDATE"
+            RowMode::NoKeyUpdate
         } else if self.eat("for share") {
-            "SELECT FOR SHARE"
+            RowMode::Share
         } else if self.eat("for key share") {
-            "SELECT FOR KEY SHARE"
+            RowMode::KeyShare
         } else {
             return Ok(None);
         };
         let tables = if self.eat("of") { self.list(Self::identifier)? } else { Vec::new() };
-        // No query waits for an open transaction, so `nowait` always holds.
-        if !self.eat("nowait") && self.eat("skip locked") {
-            return Err(self.unsupported("SKIP LOCKED"));
-        }
-        Ok(Some(Lock { statement, tables }))
+        let patience = if self.eat("nowait") {
+            Patience::NoWait
+        } else if self.eat("skip locked") {
+            Patience::Skip
+        } else {
+            Patience::Wait
+        };
+        Ok(Some(Lock { mode, patience, tables }))
     }
 
     fn fetch(&mut self, query: &mut Query) -> Result<()> {

@@ -6,6 +6,7 @@ use breccia_postgres_values::{Modifier, Type};
 
 use super::{Column, Expr, RoutineRef};
 use crate::catalog::{SystemTable, UserTable};
+use crate::locking::Locking;
 
 /// A query. Its body produces rows, which are sorted, limited, and cut to the width of `outputs`.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +25,9 @@ pub struct Query {
     pub with_ties: bool,
     /// The result's columns. There may be none, and names may repeat.
     pub outputs: Vec<Output>,
+    /// The locking clauses. Executors ignore them: the query runs in advance, and its rows take
+    /// its place.
+    pub locking: Option<Arc<Locking>>,
 }
 
 impl Query {
@@ -42,7 +46,16 @@ impl Query {
         };
         let outputs = row.into_iter().flatten().map(output).collect();
         let order_by = Vec::new();
-        Self { ctes, body, order_by, offset: None, limit: None, with_ties: false, outputs }
+        Self {
+            ctes,
+            body,
+            order_by,
+            offset: None,
+            limit: None,
+            with_ties: false,
+            outputs,
+            locking: None,
+        }
     }
 }
 

@@ -44,7 +44,7 @@ impl Drawn {
     }
 }
 
-fn constant_rows(rows: &[Vec<Value>], outputs: &[Output]) -> Query {
+pub(crate) fn constant_rows(rows: &[Vec<Value>], outputs: &[Output]) -> Query {
     let constants = |row: &Vec<Value>| {
         let cells = row.iter().zip(outputs);
         Vec::from_iter(cells.map(|(value, output)| Expr::constant(value.clone(), output.ty)))

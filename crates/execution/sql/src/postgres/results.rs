@@ -5,21 +5,17 @@ use std::sync::Arc;
 
 use breccia_postgres_dialect::Translation;
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
-use breccia_types::TableId;
 use breccia_types::reduce::Coverage;
 use datafusion::arrow::array::RecordBatch;
 use futures::TryStreamExt;
 
 use super::{Event, arrays, error_of};
 use crate::limits::RESULT_BATCH_BYTES;
-use crate::overlay::Overlay;
 use crate::query::{Answer, Report};
 
 /// The output of a query that has not been delivered yet.
 pub(crate) struct Results {
     types: Arc<[Type]>,
-    /// The tables whose keys and values end each row.
-    locked_tables: Vec<u32>,
     /// The rest of the current batch.
     batch: Option<RecordBatch>,
     /// The source of further batches.
@@ -28,26 +24,17 @@ pub(crate) struct Results {
     warnings: VecDeque<Error>,
     /// The omissions for which there have been warnings.
     reported: Coverage,
-    /// The transaction that must guard the locked rows.
-    locker: Option<Overlay>,
 }
 
 impl Results {
-    pub(crate) fn new(
-        translation: &Translation,
-        answer: Answer,
-        report: Report,
-        locker: Option<Overlay>,
-    ) -> Self {
+    pub(crate) fn new(translation: &Translation, answer: Answer, report: Report) -> Self {
         Self {
             types: Arc::clone(&translation.types),
-            locked_tables: translation.locked_tables.clone(),
             batch: None,
             answer: Some(answer),
             report,
             warnings: VecDeque::new(),
             reported: Coverage::default(),
-            locker,
         }
     }
 
@@ -102,7 +89,6 @@ impl Results {
     /// Converts the first rows of a batch, and keeps the rest.
     fn rows(&mut self, batch: &RecordBatch) -> Result<Vec<Vec<Value>>> {
         let types = &self.types;
-        let locked_tables = &self.locked_tables;
         let mut rows = Vec::new();
         let mut bytes = 0;
         for at in 0..batch.num_rows() {
@@ -112,14 +98,6 @@ impl Results {
             }
             let mut row = Vec::with_capacity(types.len());
             arrays::read_row(batch.columns(), types, at, &mut row)?;
-            if !locked_tables.is_empty() {
-                let locked = row.split_off(row.len().saturating_sub(2 * locked_tables.len()));
-                if let Some(overlay) = &self.locker {
-                    for (id, [key, value]) in locked_tables.iter().zip(locked.as_chunks::<2>().0) {
-                        overlay.lock(TableId::new(*id), key.text()?, value.text()?)?;
-                    }
-                }
-            }
             bytes += size_of_val(&row) + row.iter().map(Value::size_bytes).sum::<usize>();
             rows.push(row);
         }

@@ -33,7 +33,7 @@ impl Block<'_> {
     /// Returns the number of rows, if the action stores the result of a query.
     pub(super) async fn perform(&self, action: Action) -> Result<Option<u64>> {
         let mut names = match action {
-            Action::Nothing | Action::Analyze(_) => Vec::new(),
+            Action::Nothing | Action::Analyze(_) | Action::Lock { .. } => Vec::new(),
             Action::CreateTable(table) => return self.create(*table).await,
             Action::DropTables(names) => return self.remove(&names).await.map(|()| None),
             Action::Truncate { tables, restarts_identities } => {
@@ -195,10 +195,6 @@ impl Block<'_> {
         }
         if !transaction.has_written(table.id) {
             return Ok(());
-        }
-        // The early commit would end the table's guards.
-        if transaction.overlay().reads().has_locked_in(table.id) {
-            return Err(needs_commit("altering a table after writing it and locking its rows"));
         }
         match transaction.flush(table.id).await {
             Ok(()) => self.warn_lasting(table, "every earlier write to"),

@@ -1,12 +1,15 @@
-//! Loads inside a transaction block: a small one is buffered, and a large one needs a private copy.
+//! Loads that are a transaction or part of one: a small one is buffered, and a large one needs a
+//! private copy.
 
 use breccia_node::typed::CopyPurpose;
+use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::Result;
+use breccia_shard::typed::RowCodec;
 use breccia_types::RequestError;
-use breccia_types::edit::Report;
+use breccia_types::edit::{Edited, Report};
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 
-use super::source::{Round, Source};
+use super::source::{LoadRow, Round, Source};
 use super::{Destination, staged_result};
 use crate::errors::definite;
 use crate::transaction::{SPILL_SIZE, Size, outgrown};
@@ -33,7 +36,8 @@ impl Destination {
         let limit = if is_private { SPILL_SIZE } else { room };
         let first = source.round(limit.steps, limit.bytes).await?;
         if source.has_ended() {
-            let applying = transaction.apply(&self.table, self.edits(&first.rows, Report::Nothing));
+            let edits = self.edits(&first.rows, Report::Nothing);
+            let applying = transaction.apply(&self.table, edits, self.codec(), request);
             match request.interruptible(async { Ok(applying.await) }).await? {
                 Ok(_) => return Ok(first.rows.len() as u64),
                 Err(RequestError::TransactionTooLarge { .. }) => {}
@@ -47,6 +51,37 @@ impl Destination {
         transaction.note_stored(self.table.id, transaction.tick());
         transaction.note_filled(self.table.id);
         staged_result(self.write_all(Some(first), source, request).await)
+    }
+
+    fn codec(&self) -> Option<RowCodec> {
+        self.node.catalog().schema_of(self.table.id).map(|it| RowCodec::named(&self.table.name, it))
+    }
+
+    /// Inserts rows in a transaction of their own, which locks them only if another has done so.
+    pub(super) async fn insert_alone(
+        &self,
+        rows: &[LoadRow],
+        request: Request<'_>,
+    ) -> Result<Edited> {
+        let transactions = self.node.transactions();
+        let steps = self.steps(rows, Report::Position);
+        let mut result = transactions.impatient().edit(steps, request.id).await;
+        if let Err(RequestError::GuardFailed { .. }) = result {
+            let own = Transaction::new(&self.node, Isolation::ReadCommitted, request.account);
+            let applying =
+                own.apply(&self.table, self.edits(rows, Report::Position), self.codec(), request);
+            result = match request.interruptible(async { Ok(applying.await) }).await? {
+                Ok(_) => {
+                    transactions
+                        .holding(&own.locks, true)
+                        .edit(own.statement_steps(), request.id)
+                        .await
+                }
+                Err(error) => Err(error),
+            };
+            own.locks.release_all(result.is_ok()).done().await;
+        }
+        result.map_err(|error| self.failure(error, rows))
     }
 
     /// Fills a copy that replaces the live table at the commit, if that is still empty.

@@ -162,9 +162,12 @@ impl Destination {
         report: Report,
         id: Option<StatementId>,
     ) -> Result<Edited, RequestError> {
+        self.node.transactions().edit(self.steps(rows, report), id).await
+    }
+
+    pub(super) fn steps(&self, rows: &[LoadRow], report: Report) -> Vec<TableStep> {
         let step = |edit| TableStep { table: Arc::clone(&self.table), step: Step::Edit(edit) };
-        let steps = self.edits(rows, report).into_iter().map(step).collect();
-        self.node.transactions().edit(steps, id).await
+        self.edits(rows, report).into_iter().map(step).collect()
     }
 
     pub(super) fn edits(&self, rows: &[LoadRow], report: Report) -> Vec<Edit> {

@@ -56,8 +56,10 @@ impl Transaction {
     fn updates(&self, table: TableId) -> Option<Vec<Update>> {
         let buffer = self.buffer.lock();
         let mut updates = Vec::new();
-        for Entry { edit, row, .. } in buffer.logs.get(&table).into_iter().flat_map(Log::rows) {
-            if let Some(old) = row.stored.clone() {
+        for Entry { edit, row, stored, .. } in
+            buffer.logs.get(&table).into_iter().flat_map(Log::rows)
+        {
+            if let Some(old) = stored.as_ref().map(|it| it.value.clone()) {
                 updates.push(Update { key: edit.key.clone(), old, new: row.value.clone()? });
             }
         }

@@ -1,4 +1,4 @@
-//! Commits buffered edits, with checks of the rows that the client has seen.
+//! Commits the rows that a transaction's statements have left.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,15 +6,22 @@ use std::time::Duration;
 use breccia_node::route::slot_of;
 use breccia_node::{StatementId, TableStep, TransactionSnapshot};
 use breccia_postgres_values::{Error, Result, SqlState};
-use breccia_reader::overlay::Seen;
 use breccia_resources::memory::REQUEST_COPIES;
+use breccia_shard::kv::condition::tag_of;
+use breccia_types::edit::{Action, Edit, Guard, IfAbsent, IfPresent};
+use breccia_types::kv::Expiry;
+use breccia_types::limits::TRANSACTION_BYTES_MAX;
+use breccia_types::lock::RowMode;
 use breccia_types::transaction::Step;
-use breccia_types::{RequestError, RequestId, TableId};
+use breccia_types::{RequestError, RequestId, Table, TableId};
+use bytes::Bytes;
 use futures::future::BoxFuture;
+use std::collections::HashMap;
 use tokio::time::timeout;
 
-use super::{Buffer, Transaction, outgrown};
-use crate::errors::definite;
+use super::log::{Entry, Log};
+use super::{Transaction, outgrown};
+use crate::errors::{definite, error_of_lock};
 use crate::{Request, Statements, error_of};
 
 /// How long a failed commit waits for the current tables, which its retry needs.
@@ -31,59 +38,124 @@ impl Statements {
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(request.context().scope(async move {
-            if transaction.has_defined() {
-                return Box::pin(self.commit_definitions(transaction, request)).await;
-            }
-            let steps = request.interruptible(transaction.steps(None)).await?;
-            transaction.commit(steps).await
+            let has_defined = transaction.has_defined();
+            let result = if has_defined {
+                Box::pin(self.commit_definitions(transaction, request)).await
+            } else {
+                transaction.commit(request).await
+            };
+            transaction.locks.release_all(result.is_ok()).done().await;
+            result
         }))
     }
 }
 
 impl Transaction {
-    /// Commits the edits of one table now, so that no rollback undoes them.
+    /// Commits the rows of one table now, so that no rollback undoes them.
     pub(crate) async fn flush(&self, table: TableId) -> Result<()> {
-        self.send(self.steps(Some(table)).await?, None).await?;
+        let steps = self.row_steps(Some(table));
+        self.reserve_copies(&steps).await?;
+        self.send(steps, None, false).await?;
         self.discard(table);
         Ok(())
     }
 
-    /// Returns the steps for one table or for all, once there is memory to send them.
-    pub(super) async fn steps(&self, only: Option<TableId>) -> Result<Vec<TableStep>> {
-        let mut steps = self.buffer.lock().steps(only);
-        // A transaction that changes nothing takes effect at its snapshot.
-        if self.has_snapshot()
-            && !has_edits(&steps)
-            && !self.buffer.lock().overlay.reads().has_locked()
-        {
-            steps.clear();
+    async fn commit(&self, request: Request<'_>) -> Result<()> {
+        let steps = request.interruptible(self.steps()).await?;
+        self.commit_steps(steps, true).await
+    }
+
+    /// Returns the steps of the commit, once there is memory to send them. Locks that no step
+    /// proves are confirmed instead.
+    pub(super) async fn steps(&self) -> Result<Vec<TableStep>> {
+        let mut steps = self.row_steps(None);
+        // A snapshot must also be validated against the rows that were only locked.
+        if !steps.is_empty() || self.has_snapshot() {
+            steps.append(&mut self.lock_steps());
         }
+        self.locks.confirm(steps.is_empty()).await.map_err(error_of_lock)?;
+        self.reserve_copies(&steps).await.map(|()| steps)
+    }
+
+    /// Returns the edits of the transaction's only statement as they were planned, so that the
+    /// shards report their rows.
+    pub(crate) fn statement_steps(&self) -> Vec<TableStep> {
+        let mut steps = Vec::new();
+        for log in self.buffer.lock().logs.values() {
+            steps.extend(log.edits().map(|edit| step_of(&log.table, edit.clone())));
+        }
+        if !steps.is_empty() {
+            steps.append(&mut self.lock_steps());
+        }
+        steps
+    }
+
+    fn row_steps(&self, only: Option<TableId>) -> Vec<TableStep> {
+        let buffer = self.buffer.lock();
+        let has_room = 2 * buffer.size().bytes <= TRANSACTION_BYTES_MAX;
+        let mut steps = Vec::new();
+        for log in buffer.logs.values().filter(|log| only.is_none_or(|only| only == log.table.id)) {
+            // The claims of unique values are planned from the old rows, which this saves reading.
+            let schema = self.node.catalog().schema_of(log.table.id);
+            log.add_steps(has_room && schema.is_some_and(|it| it.has_uniques()), &mut steps);
+        }
+        steps
+    }
+
+    /// Returns a step for each row that is locked but not written, which makes the commit depend
+    /// on that lock.
+    fn lock_steps(&self) -> Vec<TableStep> {
+        let (rows, names) = (self.locks.rows(), self.names());
+        let buffer = self.buffer.lock();
+        let mut actions = HashMap::new();
+        let mut steps = Vec::new();
+        for (id, key, mode) in rows {
+            let Some(table) = buffer.locked_tables.get(&id) else { continue };
+            let is_replaced = names.as_ref().is_some_and(|it| it.replaced(&table.name) == Some(id));
+            // The validation would reject an update that this mode allows.
+            let is_shared = mode == RowMode::KeyShare && self.has_snapshot();
+            if buffer.overlay.get(id, &key).is_none() && !is_replaced && !is_shared {
+                let action = actions.entry(id).or_insert_with(|| {
+                    let revision = self.node.catalog().schema_of(id).map(|it| it.revision);
+                    Arc::new(Action { revision, ..Action::default() })
+                });
+                steps.push(step_of(table, placeholder(table, key, action)));
+            }
+        }
+        steps
+    }
+
+    async fn reserve_copies(&self, steps: &[TableStep]) -> Result<()> {
         let bytes: usize = steps.iter().map(|it| it.step.bytes()).sum();
-        self.reserve((REQUEST_COPIES - 1) * bytes).await?;
-        Ok(steps)
+        self.reserve((REQUEST_COPIES - 1) * bytes).await
     }
 
     /// Commits the last steps, which must be valid for the snapshot if there is one.
-    pub(super) async fn commit(&self, steps: Vec<TableStep>) -> Result<()> {
+    pub(super) async fn commit_steps(&self, steps: Vec<TableStep>, releases: bool) -> Result<()> {
         let snapshot = self.snapshot().filter(|_| !steps.is_empty());
-        self.send(steps, snapshot.as_deref()).await
+        self.send(steps, snapshot.as_deref(), releases).await
     }
 
     async fn send(
         &self,
         steps: Vec<TableStep>,
         snapshot: Option<&TransactionSnapshot>,
+        releases: bool,
     ) -> Result<()> {
-        let writes = has_edits(&steps);
+        let writes = self.size().steps > 0;
+        let transactions = self.node.transactions().holding(&self.locks, releases);
         let sent = if let Some(snapshot) = snapshot {
-            Box::pin(snapshot.commit(&self.node, steps)).await
+            Box::pin(snapshot.commit(transactions, steps)).await
         } else {
-            let id = if writes { self.id_for(&steps) } else { None };
-            self.node.transactions().edit(steps, id).await.map(drop)
+            let id = self.id_for(&steps);
+            transactions.edit(steps, id).await.map(drop)
         };
         let Err(error) = sent else { return Ok(()) };
         Err(match error {
-            RequestError::GuardFailed { .. } => conflict("a concurrent update"),
+            RequestError::GuardFailed { .. } if snapshot.is_some() => {
+                conflict("a concurrent update")
+            }
+            RequestError::GuardFailed { .. } => conflict("a failover or the expiry of a row"),
             RequestError::TableDropped { .. } | RequestError::SchemaChanged { .. } => {
                 let _best_effort =
                     timeout(REFRESH_TIMEOUT, Box::pin(self.node.catalog().refresh_tables())).await;
@@ -124,30 +196,61 @@ impl Transaction {
     }
 }
 
-impl Buffer {
-    fn steps(&self, only: Option<TableId>) -> Vec<TableStep> {
-        let is_wanted = |table: TableId| only.is_none_or(|only| only == table);
-        let mut steps = Vec::new();
-        for Seen { table, key, value } in self.overlay.reads().all() {
-            let log = self.logs.get(&table.id);
-            if is_wanted(table.id) && !log.is_some_and(|log| log.guards(&key, value.as_ref())) {
-                let step = Step::Check { table: table.to_ref(), key, expected: value };
-                steps.push(TableStep { table, step });
+impl Log {
+    /// Adds the steps that store each row's last value. They fail if the committed row has changed
+    /// despite its lock, as it does by expiring.
+    fn add_steps(&self, sends_old_rows: bool, steps: &mut Vec<TableStep>) {
+        let table = self.table.to_ref();
+        let mut last = Arc::new(Action::default());
+        let mut add = |entry: &Entry, (if_absent, if_present), guard| {
+            let (revision, expiry) = (entry.row.revision, entry.expiry);
+            let action = Action { revision, if_absent, if_present, expiry, ..Action::default() };
+            if *last != action {
+                last = Arc::new(action);
+            }
+            let row = entry.row.value.clone().filter(|_| last.stores()).unwrap_or_default();
+            let edit = Edit::new(table, entry.edit.key.clone(), Arc::clone(&last));
+            steps.push(step_of(&self.table, Edit { row, guard, ..edit }));
+        };
+        let insert = (IfAbsent::Insert, IfPresent::Fail);
+        for entry in self.rows() {
+            let Some(stored) = &entry.stored else {
+                let nothing = (IfAbsent::Skip, IfPresent::Skip);
+                add(entry, if entry.row.value.is_some() { insert } else { nothing }, Guard::None);
+                continue;
+            };
+            let tag = tag_of(table.kind, stored).map_or(Guard::None, Guard::Tag);
+            // A replaced row would keep its expiry.
+            let drops_expiry =
+                entry.was_deleted && entry.expiry == Expiry::Never && stored.expires_at.is_some();
+            if entry.row.value.is_none() || drops_expiry {
+                add(entry, (IfAbsent::Skip, IfPresent::Delete), tag);
+                if entry.row.value.is_some() {
+                    add(entry, insert, Guard::None);
+                }
+            } else if sends_old_rows && entry.edit.reads() {
+                add(
+                    entry,
+                    (IfAbsent::Skip, IfPresent::Replace),
+                    Guard::Value(Some(stored.value.clone())),
+                );
+            } else {
+                add(entry, (IfAbsent::Skip, IfPresent::Replace), tag);
             }
         }
-        for log in self.logs.values().filter(|log| is_wanted(log.table.id)) {
-            let edits = log.edits().cloned().map(Step::Edit);
-            steps.extend(edits.map(|step| TableStep { table: Arc::clone(&log.table), step }));
-        }
-        steps
     }
 }
 
-fn has_edits(steps: &[TableStep]) -> bool {
-    steps.iter().any(|it| matches!(it.step, Step::Edit(_)))
+/// Returns an edit that changes nothing, given an action that does nothing.
+pub(super) fn placeholder(table: &Table, key: Bytes, action: &Arc<Action>) -> Edit {
+    Edit::new(table.to_ref(), key, Arc::clone(action))
 }
 
-pub(super) fn conflict(cause: &str) -> Error {
+fn step_of(table: &Arc<Table>, edit: Edit) -> TableStep {
+    TableStep { table: Arc::clone(table), step: Step::Edit(edit) }
+}
+
+pub(crate) fn conflict(cause: &str) -> Error {
     let message = format!("could not serialize access due to {cause}");
     Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again.")
 }

@@ -1,13 +1,12 @@
-//! The buffered edits of one table, and the rows that they are expected to leave.
+//! A transaction's edits of one table, and the rows that they leave.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use breccia_postgres_values::Result;
 use breccia_reader::overlay::{BufferedRow, Overlay};
 use breccia_schema::UniqueValue;
-use breccia_types::edit::{Action, Edit, Guard, IfPresent, Report};
-use breccia_types::kv::Row;
+use breccia_types::edit::Edit;
+use breccia_types::kv::{Expiry, Row};
 use breccia_types::{Table, Timestamp};
 use bytes::Bytes;
 
@@ -19,7 +18,8 @@ pub(super) const ENTRY_BYTES: usize = size_of::<Entry>() + 256;
 pub(super) struct Log {
     pub(super) table: Arc<Table>,
     entries: Vec<Entry>,
-    positions: HashMap<Bytes, Positions>,
+    /// The latest entry of each row.
+    positions: HashMap<Bytes, usize>,
     /// The unique values of the latest rows. A value can have several claims within a statement.
     claims: BTreeSet<Claim>,
 }
@@ -29,19 +29,17 @@ pub(super) struct Entry {
     pub(super) edit: Edit,
     pub(super) row: BufferedRow,
     pub(super) expires_at: Option<Timestamp>,
-    /// Whether the guards of the edits leave the row no other value at the commit.
-    pub(super) is_exact: bool,
+    /// The committed row.
+    pub(super) stored: Option<Row>,
+    /// The expiry that the edits have given the row, or [`Expiry::Never`] if none has.
+    pub(super) expiry: Expiry,
+    /// Whether one of the edits has deleted the row.
+    pub(super) was_deleted: bool,
     pub(super) unique_values: Vec<UniqueValue>,
     /// The size of the log up to and including this entry.
     pub(super) total: Size,
     /// The position of the row's previous entry, which the log fills in.
     pub(super) previous: Option<usize>,
-}
-
-/// The entries of one row.
-struct Positions {
-    first: usize,
-    latest: usize,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -72,7 +70,7 @@ impl Log {
     }
 
     pub(super) fn has_deleted(&self) -> bool {
-        self.rows().any(|entry| entry.row.stored.is_some() && entry.row.value.is_none())
+        self.rows().any(|entry| entry.stored.is_some() && entry.row.value.is_none())
     }
 
     /// Whether a statement has only deleted rows, unlike an update that changes their keys.
@@ -81,13 +79,15 @@ impl Log {
         statements.any(|entries| entries.iter().all(|entry| entry.row.value.is_none()))
     }
 
-    /// Returns the latest entry of each row.
+    /// Returns the latest entry of each row, in the order of the log.
     pub(super) fn rows(&self) -> impl Iterator<Item = &Entry> {
-        self.positions.values().filter_map(|it| self.entries.get(it.latest))
+        let is_latest =
+            |(at, entry): &(usize, &Entry)| self.positions.get(&entry.edit.key) == Some(at);
+        self.entries.iter().enumerate().filter(is_latest).map(|(_, entry)| entry)
     }
 
     pub(super) fn latest(&self, key: &[u8]) -> Option<&Entry> {
-        self.entries.get(self.positions.get(key)?.latest)
+        self.entries.get(*self.positions.get(key)?)
     }
 
     /// Returns the rows that have a unique value, in the order in which they were written.
@@ -96,26 +96,16 @@ impl Log {
         self.claims.range(claims).filter_map(|claim| self.entries.get(claim.position))
     }
 
-    /// Whether a row's first edit fails unless the row has this committed value.
-    pub(super) fn guards(&self, key: &[u8], value: Option<&Bytes>) -> bool {
-        let first = self.positions.get(key).and_then(|it| self.entries.get(it.first));
-        first.is_some_and(|Entry { edit, .. }| match &edit.guard {
-            Guard::Value(expected) => expected.as_ref() == value,
-            _ => edit.action.if_present == IfPresent::Fail && value.is_none(),
-        })
-    }
-
-    /// Appends an entry. The commit needs no reports, and sends equal adjacent actions once.
+    /// Appends an entry. Equal adjacent actions are kept once.
     pub(super) fn push(&mut self, mut entry: Entry, overlay: &mut Overlay) {
-        let action = Action { report: Report::Nothing, ..Action::clone(&entry.edit.action) };
-        if let Some(last) = self.entries.last().filter(|last| *last.edit.action == action) {
+        if let Some(last) = self.entries.last().filter(|last| last.edit.action == entry.edit.action)
+        {
             entry.edit.action = Arc::clone(&last.edit.action);
         } else {
-            entry.total.bytes += action.bytes();
-            entry.edit.action = Arc::new(action);
+            entry.total.bytes += entry.edit.action.bytes();
         }
         let position = self.entries.len();
-        entry.previous = self.positions.get(&entry.edit.key).map(|it| it.latest);
+        entry.previous = self.positions.get(&entry.edit.key).copied();
         if let Some(previous) = entry.previous {
             self.withdraw_claims(previous);
         }
@@ -149,22 +139,13 @@ impl Log {
 
     fn make_latest(&mut self, position: usize, overlay: &mut Overlay) {
         let Some(entry) = self.entries.get(position) else { return };
-        let only = Positions { first: position, latest: position };
-        self.positions.entry(entry.edit.key.clone()).or_insert(only).latest = position;
+        self.positions.insert(entry.edit.key.clone(), position);
         self.claims.extend(entry.unique_values.iter().map(|&value| Claim { value, position }));
         overlay.set(self.table.id, entry.edit.key.clone(), Some(entry.row.clone()));
     }
 }
 
 impl Entry {
-    /// Returns the row, which the commit must then reproduce.
-    pub(super) fn read_back(&self, table: &Arc<Table>, overlay: &Overlay) -> Result<Option<Row>> {
-        if !self.is_exact {
-            overlay.reads().record(table, &self.edit.key, self.row.stored.as_ref())?;
-        }
-        Ok(self.to_row())
-    }
-
     /// Returns `None` if the row is deleted.
     pub(super) fn to_row(&self) -> Option<Row> {
         let value = self.row.value.clone()?;

@@ -47,8 +47,6 @@ impl Transaction {
 
     /// Moves the buffered rows of a private copy to its shards.
     pub(crate) async fn store(&self, copy: TableId) -> Result<()> {
-        // No other client can write to the copy, so its guards are needless.
-        self.buffer.lock().overlay.reads().forget(copy);
         let stamp = self.buffer.lock().logs.get(&copy).map(Log::last_stamp);
         let Some(stamp) = stamp else { return Ok(()) };
         let earlier = self.definitions.lock().copies.get(&copy).copied().unwrap_or_default();
@@ -67,7 +65,7 @@ impl Transaction {
             || !definitions.changed_at_once.is_empty()
     }
 
-    /// Leaves only the edits of tables that stay live, and the guards of all live tables.
+    /// Leaves only the edits of tables that stay live.
     async fn settle(&self, view: &View) -> Result<()> {
         for copy in view.names.copies() {
             self.store(copy).await?;
@@ -86,7 +84,7 @@ impl Transaction {
     }
 
     /// Tables and columns are removed after the rows have committed. Another transaction could
-    /// commit in between, changing a guarded row while it still uses what is about to be removed.
+    /// commit in between, changing a row that was read while it still uses what is about to be removed.
     fn check_isolation(&self, view: &View) -> Result<()> {
         let replaced = view.names.all().find(|name| view.names.replaced(name).is_some());
         let is_load = replaced.is_some_and(|name| view.names.is_load(name));
@@ -97,16 +95,13 @@ impl Transaction {
             None => "drops a column".to_owned(),
         };
         let buffer = self.buffer.lock();
-        let reads = buffer.overlay.reads();
         let has_read = buffer.overlay.snapshot().is_some_and(|snapshot| snapshot.is_used());
-        let conflicting = if self.has_snapshot() && (has_read || buffer.size().steps > 0) {
-            "reading or writing rows above READ COMMITTED"
-        } else if reads.has_locked() {
-            "FOR UPDATE or FOR SHARE"
-        } else {
+        if !(self.has_snapshot() && (has_read || buffer.size().steps > 0)) {
             return Ok(());
-        };
-        let what = format!("{conflicting} in a transaction that also {removal}");
+        }
+        let what = format!(
+            "reading or writing rows above READ COMMITTED in a transaction that also {removal}"
+        );
         let hint = if is_load {
             "Load the table in a transaction of its own."
         } else if replaced.is_none() {
@@ -177,11 +172,11 @@ impl Statements {
         {
             return Err(conflict(CONFLICT));
         }
-        let steps = request.interruptible(transaction.steps(None)).await?;
+        let steps = request.interruptible(transaction.steps()).await?;
         if publish(&tables, &additions).await? {
             done.push("the new tables".to_owned());
         }
-        transaction.commit(steps).await?;
+        transaction.commit_steps(steps, false).await?;
         if transaction.size().steps > 0 {
             done.push("the writes to existing tables".to_owned());
         }

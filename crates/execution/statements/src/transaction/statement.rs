@@ -1,21 +1,26 @@
 //! Adds a statement to a transaction, and reads the rows on which its result depends.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use breccia_node::Identity;
 use breccia_postgres_values::{Error, SqlState};
-use breccia_schema::{Key, UniqueValue, violation};
+use breccia_schema::{UniqueValue, violation};
 use breccia_shard::typed::RowCodec;
-use breccia_types::edit::{Changed, Edit, IfAbsent, IfPresent};
+use breccia_shard::unique::{ENTRIES, EntryId};
+use breccia_types::edit::{Changed, Edit, IfPresent};
 use breccia_types::kv::Row;
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
+use breccia_types::lock::RowMode;
 use breccia_types::{RequestError, Table};
 use bytes::Bytes;
 
 use super::commit::conflict;
+use super::locks::mode_of;
 use super::log::Log;
 use super::trial::Trial;
 use super::{Size, Transaction};
+use crate::Request;
 use crate::duplicates::describe_row;
 use crate::errors::definite;
 
@@ -25,20 +30,14 @@ const EDITS_PER_TURN: usize = 64;
 type Result<T> = std::result::Result<T, RequestError>;
 
 impl Transaction {
-    /// Buffers all edits of a statement or none, and returns what committing them would.
-    pub(crate) async fn apply(&self, table: &Arc<Table>, edits: Vec<Edit>) -> Result<Vec<Changed>> {
-        let codec =
-            self.node.catalog().schema_of(table.id).map(|it| RowCodec::named(&table.name, it));
-        self.apply_with(table, edits, codec, false).await
-    }
-
-    /// Like [`Transaction::apply`]. With `reveals_rows`, the values of changed rows are guarded.
-    pub(crate) async fn apply_with(
+    /// Buffers all edits of a statement or none, and returns what committing them would. The rows
+    /// stay locked after an error, so that a statement which is planned again finds them unchanged.
+    pub(crate) async fn apply(
         &self,
         table: &Arc<Table>,
         edits: Vec<Edit>,
         codec: Option<RowCodec>,
-        reveals_rows: bool,
+        request: Request<'_>,
     ) -> Result<Vec<Changed>> {
         let revision = codec.as_ref().map(|codec| codec.schema().revision);
         if edits.iter().any(|edit| edit.action.revision != revision) {
@@ -48,9 +47,22 @@ impl Transaction {
         self.take_snapshot().await.map_err(rejection)?;
         self.node.transactions().admit(table, &edits).await.map_err(failed_read)?;
         let mark = self.mark();
-        let mut trial = Trial::new(codec, reveals_rows, self.tick());
-        self.try_edits(table, edits, &mut trial).await.inspect_err(|_| self.undo_edits(mark))?;
-        Ok(trial.changed)
+        let mut trial = Trial::new(codec, request.lock_options(self.tick()));
+        let is_upsert = |edit: &Edit| {
+            mode_of(edit) == RowMode::Upsert && edit.action.if_present == IfPresent::Update
+        };
+        let keeps_all = edits.iter().any(is_upsert);
+        let result = self.try_edits(table, edits, &mut trial).await;
+        if result.is_err() {
+            self.undo_edits(mark);
+        }
+        let overlay = self.buffer.lock().overlay.clone();
+        let keeps = |of, key: &Bytes| match &result {
+            Ok(()) => of != table.id || keeps_all || overlay.get(of, key).is_some(),
+            Err(_) => of == table.id,
+        };
+        self.locks.release_from(trial.options.stamp, keeps).done().await;
+        result.map(|()| trial.changed)
     }
 
     fn check_revision(&self, table: &Table, revision: Option<u64>) -> Result<()> {
@@ -69,7 +81,7 @@ impl Transaction {
         edits: Vec<Edit>,
         trial: &mut Trial,
     ) -> Result<()> {
-        let committed = self.committed_rows(table, &edits, trial).await?;
+        let committed = self.lock_edited(table, &edits, trial).await?;
         for (index, (edit, row)) in edits.into_iter().zip(committed).enumerate() {
             self.try_edit(table, edit, row, trial)?;
             if (index + 1).is_multiple_of(EDITS_PER_TURN) {
@@ -77,8 +89,8 @@ impl Transaction {
                 tokio::task::yield_now().await;
             }
         }
-        if let Some(codec) = trial.codec.as_ref().filter(|_| !trial.gained.is_empty()) {
-            Box::pin(self.check_unique(table, codec, &trial.gained)).await?;
+        if !(trial.gained.is_empty() && trial.lost.is_empty()) {
+            Box::pin(self.check_unique(table, trial)).await?;
         }
         self.reserve(0).await.map_err(rejection)
     }
@@ -103,33 +115,6 @@ impl Transaction {
         Ok(())
     }
 
-    /// Returns the committed row for each edit, except for rows that are buffered.
-    async fn committed_rows(
-        &self,
-        table: &Arc<Table>,
-        edits: &[Edit],
-        trial: &Trial,
-    ) -> Result<Vec<Option<Row>>> {
-        let only_inserts = edits.iter().all(|edit| edit.action.if_present == IfPresent::Fail);
-        if only_inserts
-            && trial.codec.as_ref().is_some_and(|it| matches!(it.schema().key, Key::Generated))
-        {
-            return Ok(vec![None; edits.len()]);
-        }
-        let overlay = self.overlay();
-        let is_new = |key: &Bytes| overlay.get(table.id, key).is_none();
-        let keys = Vec::from_iter(edits.iter().map(|edit| edit.key.clone()).filter(is_new));
-        let rows = self.fetch(table, &keys).await?;
-        if edits.iter().any(is_insert) {
-            self.check_present(table, &rows).await?;
-        }
-        let mut rows = rows.into_iter();
-        Ok(edits
-            .iter()
-            .map(|edit| if is_new(&edit.key) { rows.next().flatten() } else { None })
-            .collect())
-    }
-
     /// Fails if one of these rows of the snapshot is gone, so that its key is no duplicate.
     pub(crate) async fn check_present(&self, table: &Table, rows: &[Option<Row>]) -> Result<()> {
         if !self.has_snapshot() || self.is_private(table.id) {
@@ -145,7 +130,7 @@ impl Transaction {
     }
 
     /// Reads as a shard does for an admitted edit, which need not have the permission to read.
-    async fn fetch(&self, table: &Table, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
+    pub(super) async fn fetch(&self, table: &Table, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
         let node = self.node.asked_by(Identity::Internal);
         let rows = self.committed(&node, table, keys).await;
         rows.map_err(|error| match error {
@@ -159,13 +144,16 @@ impl Transaction {
         })
     }
 
-    /// Reports a duplicate at its statement. Only the commit can rule one out.
-    async fn check_unique(
-        &self,
-        table: &Arc<Table>,
-        codec: &RowCodec,
-        values: &[UniqueValue],
-    ) -> Result<()> {
+    /// Locks the unique values that a statement changes, and reports a duplicate among them.
+    async fn check_unique(&self, table: &Arc<Table>, trial: &mut Trial) -> Result<()> {
+        let Trial { codec: Some(codec), options, gained: values, lost, rekeyed, .. } = trial else {
+            return Ok(());
+        };
+        self.lock_rekeyed(table, rekeyed, *options).await?;
+        self.lock_values(table.id, &[&values[..], lost].concat(), *options).await?;
+        if values.is_empty() {
+            return Ok(());
+        }
         let committed = self.unbuffered_holders(table, values).await?;
         let buffer = self.buffer.lock();
         let Some(log) = buffer.logs.get(&table.id) else { return Ok(()) };
@@ -186,14 +174,24 @@ impl Transaction {
         &self,
         table: &Arc<Table>,
         values: &[UniqueValue],
+        request: Request<'_>,
     ) -> Result<Vec<Option<Row>>> {
+        let options = request.lock_options(self.tick());
+        self.lock_values(table.id, values, options).await?;
         let mut rows = self.unbuffered_holders(table, values).await?;
+        // A taken value must not stay locked while the statement waits for the row that has it.
+        let free = values.iter().zip(&rows).filter(|(_, row)| row.is_none());
+        let free = HashSet::<Bytes>::from_iter(
+            free.map(|(&value, _)| EntryId { table: table.id, value }.key()),
+        );
+        let keeps = |of, key: &Bytes| of != ENTRIES.table.id || free.contains(key);
+        self.locks.release_from(options.stamp, keeps).done().await;
         let mut buffer = self.buffer.lock();
         buffer.has_arbitrated = true;
         let Some(log) = buffer.logs.get(&table.id) else { return Ok(rows) };
         for (row, &value) in rows.iter_mut().zip(values) {
             if let Some(entry) = log.holders(value).next() {
-                *row = entry.read_back(table, &buffer.overlay).map_err(rejection)?;
+                *row = entry.to_row();
             }
         }
         Ok(rows)
@@ -231,30 +229,19 @@ impl Transaction {
     }
 
     /// Turns the committed rows of `keys` into those that this transaction sees.
-    pub(crate) fn substitute(
-        &self,
-        table: &Arc<Table>,
-        keys: &[Bytes],
-        rows: &mut [Option<Row>],
-    ) -> std::result::Result<(), Error> {
+    pub(crate) fn substitute(&self, table: &Table, keys: &[Bytes], rows: &mut [Option<Row>]) {
         let buffer = self.buffer.lock();
         let log = buffer.logs.get(&table.id);
         for (key, row) in keys.iter().zip(rows) {
             if let Some(entry) = log.and_then(|log| log.latest(key)) {
-                *row = entry.read_back(table, &buffer.overlay)?;
+                *row = entry.to_row();
             }
         }
-        Ok(())
     }
 }
 
-fn is_insert(edit: &Edit) -> bool {
-    edit.action.if_absent == IfAbsent::Insert
-        && matches!(edit.action.if_present, IfPresent::Fail | IfPresent::Skip)
-}
-
 /// Keeps a read's timeout from being taken for the unknown outcome of a write.
-fn failed_read(error: RequestError) -> RequestError {
+pub(super) fn failed_read(error: RequestError) -> RequestError {
     match error {
         RequestError::TableDropped { .. } | RequestError::SchemaChanged { .. } => error,
         error => rejection(definite(error)),

@@ -1,32 +1,33 @@
-//! Evaluates the edits of a statement as the shards will, and chooses their guards.
+//! Evaluates the edits of a statement on its locked rows.
 
+use breccia_node::LockOptions;
 use breccia_reader::overlay::{BufferedRow, Overlay};
 use breccia_schema::UniqueValue;
 use breccia_shard::edits::{Editor, Effect, LastAction, check_returned};
 use breccia_shard::typed::RowCodec;
 use breccia_types::RequestError;
-use breccia_types::edit::{Changed, Edit, Guard, IfPresent, Report};
+use breccia_types::edit::{Changed, Edit, Guard, IfAbsent, Report};
 use breccia_types::kv::{Expiry, Row};
 use bytes::Bytes;
 
 use super::Size;
 use super::log::{Entry, Log};
-use super::statement::rejection;
 
 /// What the commit adds for each unique value that a row gains, besides two copies of its key.
 const CLAIM_SIZE: Size = Size { steps: 2, bytes: 80 };
 
 /// The evaluation of one statement.
-#[derive(Default)]
 pub(super) struct Trial {
     /// `None` for an untyped table.
     pub(super) codec: Option<RowCodec>,
-    /// Whether the client gets more of the changed rows than their keys.
-    pub(super) reveals_rows: bool,
+    pub(super) options: LockOptions,
     pub(super) changed: Vec<Changed>,
     /// The unique values that rows did not have before.
     pub(super) gained: Vec<UniqueValue>,
-    stamp: u64,
+    /// The unique values that rows have no longer.
+    pub(super) lost: Vec<UniqueValue>,
+    /// The rows that were updated to other unique values.
+    pub(super) rekeyed: Vec<Bytes>,
     index: u32,
     last_action: LastAction,
     editor: Editor,
@@ -34,41 +35,49 @@ pub(super) struct Trial {
 }
 
 impl Trial {
-    pub(super) fn new(codec: Option<RowCodec>, reveals_rows: bool, stamp: u64) -> Self {
-        Self { codec, reveals_rows, stamp, ..Self::default() }
+    pub(super) fn new(codec: Option<RowCodec>, options: LockOptions) -> Self {
+        Self {
+            codec,
+            options,
+            changed: Vec::new(),
+            gained: Vec::new(),
+            lost: Vec::new(),
+            rekeyed: Vec::new(),
+            index: 0,
+            last_action: LastAction::default(),
+            editor: Editor::default(),
+            returned_bytes: 0,
+        }
     }
 
-    /// Adds an edit to the log. `committed` is used only if the log does not have the row yet.
+    /// Whether an edit inserts, would change this row, or would fail on it.
+    pub(super) fn may_change(&mut self, edit: &Edit, row: Option<&Row>) -> bool {
+        edit.action.if_absent == IfAbsent::Insert
+            || !matches!(self.effect(edit, row.map(|row| &row.value)), Ok(Effect::Unchanged))
+    }
+
+    /// Adds an edit to the log, if it changes its row. `committed` is used only if the log does not
+    /// have the row yet.
     pub(super) fn edit(
         &mut self,
-        mut edit: Edit,
+        edit: Edit,
         committed: Option<Row>,
         log: &mut Log,
         overlay: &mut Overlay,
     ) -> Result<(), RequestError> {
         let latest = log.latest(&edit.key);
-        let before = latest.map_or(committed, Entry::to_row);
+        let before = latest.map_or_else(|| committed.clone(), Entry::to_row);
+        let stored = latest.map_or(committed, |entry| entry.stored.clone());
         let expires_at = before.as_ref().and_then(|row| row.expires_at);
         let old = before.map(|row| row.value);
-        let stored = latest.map_or_else(|| old.clone(), |entry| entry.row.stored.clone());
+        let expiry = match latest.filter(|_| old.is_some()) {
+            Some(entry) if edit.action.expiry == Expiry::Never => entry.expiry,
+            _ => edit.action.expiry,
+        };
+        let was_deleted = latest.is_some_and(|entry| entry.was_deleted);
         let effect = self.evaluate(&edit, old.as_ref())?;
-        let changes = effect != Effect::Unchanged;
-        // As in PostgreSQL, a committed row that did not match is free to change.
-        if !changes && latest.is_none_or(|entry| entry.is_exact) {
-            return Ok(());
-        }
-        let is_insert = matches!(edit.action.if_present, IfPresent::Fail | IfPresent::Skip);
-        let is_old_exact = latest.is_some_and(|entry| entry.is_exact)
-            || matches!(edit.guard, Guard::Value(_))
-            || (changes && is_insert);
-        if changes && self.reveals_rows && !is_old_exact {
-            overlay.reads().record(&log.table, &edit.key, stored.as_ref()).map_err(rejection)?;
-        }
-        if edit.guard == Guard::None {
-            edit.guard = Guard::Changes(changes);
-        }
         let value = match effect {
-            Effect::Unchanged => old.clone(),
+            Effect::Unchanged => return Ok(()),
             Effect::Put(value) => Some(value),
             Effect::Delete => None,
         };
@@ -82,15 +91,21 @@ impl Trial {
             total = total.plus(CLAIM_SIZE);
             total.bytes += 2 * edit.key.len();
         }
+        self.lost.extend(kept.iter().filter(|it| !unique_values.contains(it)));
+        if old.is_some() && value.is_some() && kept != unique_values {
+            self.rekeyed.push(edit.key.clone());
+        }
         let entry = Entry {
-            stamp: self.stamp,
+            stamp: self.options.stamp,
             expires_at: if let Expiry::At(time) = edit.action.expiry {
                 Some(time)
             } else {
                 expires_at
             },
-            is_exact: is_old_exact || value.is_none(),
-            row: BufferedRow { value, stored, revision: edit.action.revision },
+            stored,
+            expiry,
+            was_deleted: was_deleted || value.is_none(),
+            row: BufferedRow { value, revision: edit.action.revision },
             edit,
             unique_values,
             total,
@@ -102,15 +117,9 @@ impl Trial {
 
     /// Returns the effect of an edit, and adds its report.
     fn evaluate(&mut self, edit: &Edit, old: Option<&Bytes>) -> Result<Effect, RequestError> {
+        let effect = self.effect(edit, old)?;
         let index = self.index;
         self.index += 1;
-        if matches!(&edit.guard, Guard::Value(expected) if expected.as_ref() != old) {
-            return Err(RequestError::GuardFailed { index: index as usize });
-        }
-        if let Some(action) = self.last_action.advance(edit) {
-            self.editor = Editor::new(action)?;
-        }
-        let effect = self.editor.edit(self.codec.as_mut(), edit, old.map(Bytes::as_ref))?;
         let changed = match (&effect, edit.action.report) {
             (Effect::Unchanged, _) | (_, Report::Nothing) => return Ok(effect),
             (_, Report::Position) => Changed { index, key: Bytes::new(), row: Bytes::new() },
@@ -121,6 +130,16 @@ impl Trial {
         check_returned(self.returned_bytes, &edit.key)?;
         self.changed.push(changed);
         Ok(effect)
+    }
+
+    fn effect(&mut self, edit: &Edit, old: Option<&Bytes>) -> Result<Effect, RequestError> {
+        if matches!(&edit.guard, Guard::Value(expected) if expected.as_ref() != old) {
+            return Err(RequestError::GuardFailed { index: self.index as usize });
+        }
+        if let Some(action) = self.last_action.advance(edit) {
+            self.editor = Editor::new(action)?;
+        }
+        Ok(self.editor.edit(self.codec.as_mut(), edit, old.map(Bytes::as_ref))?)
     }
 
     fn unique_values(&mut self, row: Option<&Bytes>) -> Vec<UniqueValue> {

@@ -6,7 +6,6 @@ use breccia_node::TableStep;
 use breccia_postgres_dialect::write::{Operation, Write};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_resources::memory::{REQUEST_COPIES, Reservation};
-use breccia_schema::KeyCodec;
 use breccia_shard::edits::Programs;
 use breccia_types::Table;
 use breccia_types::edit::{Action, Edit, IfAbsent, IfPresent, Report};
@@ -24,8 +23,6 @@ pub(super) struct Prepared {
     /// The encoded programs of the short path.
     pub(super) programs: Bytes,
     pub(super) decoder: OnceLock<RowDecoder>,
-    /// Whether `returning` shows more of a row than its key.
-    pub(super) reveals_rows: bool,
 }
 
 /// A planned statement, of which nothing has been written yet.
@@ -51,14 +48,7 @@ impl Prepared {
         };
         let programs = compiled
             .map(|it| Programs { filter: it.filter.clone(), assignments: it.assignments.clone() });
-        Self {
-            programs: programs.unwrap_or_default().encode(),
-            decoder: OnceLock::new(),
-            reveals_rows: write.returning.is_some()
-                && write.table.schema.as_ref().is_some_and(|schema| {
-                    write.returns_more_than(KeyCodec::new(schema).positions())
-                }),
-        }
+        Self { programs: programs.unwrap_or_default().encode(), decoder: OnceLock::new() }
     }
 }
 

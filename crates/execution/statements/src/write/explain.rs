@@ -37,7 +37,7 @@ impl Statements {
     ) -> BoxFuture<'a, Result<Outcome>> {
         Box::pin(async move {
             self.sql.check_available().await?;
-            self.check_may_write(write)?;
+            self.check_may_write(&write.table.name)?;
             let describing = self.explanation(write, options.analyzes, request);
             let mut explanation = request.interruptible(describing).await?;
             let mut count = 0;

@@ -29,7 +29,8 @@ pub(super) struct Match {
 pub(super) struct Guarded<'a> {
     execution: &'a Execution<'a>,
     list: EditList,
-    store: Arc<Action>,
+    insert: Arc<Action>,
+    update: Arc<Action>,
     delete: Arc<Action>,
     /// The two halves of moving a row to another key.
     depart: Arc<Action>,
@@ -90,7 +91,8 @@ impl<'a> Guarded<'a> {
         Ok(Self {
             execution,
             list: execution.empty_list(),
-            store: Arc::new(execution.action(IfAbsent::Insert, IfPresent::Replace)),
+            insert: Arc::new(execution.action(IfAbsent::Insert, IfPresent::Skip)),
+            update: Arc::new(execution.action(IfAbsent::Skip, IfPresent::Replace)),
             depart: Arc::new(Action { report: Report::Nothing, ..delete.clone() }),
             arrive: Arc::new(execution.action(IfAbsent::Insert, IfPresent::Fail)),
             delete: Arc::new(delete),
@@ -130,8 +132,9 @@ impl<'a> Guarded<'a> {
                 }
                 edits.extend([Edit { guard, ..edit(old.key, &self.depart) }, arrival]);
             }
-            (_, Some(new)) => {
-                edits.push(Edit { guard, row: new.value, ..edit(new.key, &self.store) });
+            (old, Some(new)) => {
+                let action = if old.is_some() { &self.update } else { &self.insert };
+                edits.push(Edit { guard, row: new.value, ..edit(new.key, action) });
             }
             (old, None) => {
                 edits.extend(old.map(|old| Edit { guard, ..edit(old.key, &self.delete) }));
@@ -180,7 +183,7 @@ impl Execution<'_> {
         })?;
         if let Some(transaction) = self.request.transaction {
             transaction.check_present(&self.table, &rows).await.map_err(definite)?;
-            transaction.substitute(&self.table, keys, &mut rows)?;
+            transaction.substitute(&self.table, keys, &mut rows);
         }
         Ok(rows)
     }

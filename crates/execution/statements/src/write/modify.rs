@@ -59,7 +59,7 @@ impl Execution<'_> {
             let mut edits = Vec::with_capacity(rows.len());
             for row in rows {
                 let mut values = row.into_iter();
-                let key = bytes_of(values.next())?;
+                let key = bytes_of(values.next().as_ref())?;
                 if seen.insert(key.clone()) {
                     let edit = Edit::new(self.table.to_ref(), key, Arc::clone(&action));
                     edits.push(Edit { arguments: encode_arguments(values.as_slice()), ..edit });
@@ -82,8 +82,8 @@ impl Execution<'_> {
             let mut matches = Vec::with_capacity(rows.len());
             for row in rows {
                 let mut values = row.into_iter();
-                let key = bytes_of(values.next())?;
-                let value = bytes_of(values.next())?;
+                let key = bytes_of(values.next().as_ref())?;
+                let value = bytes_of(values.next().as_ref())?;
                 if seen.insert(key.clone()) {
                     let old = Row { key, value, expires_at: None, version: None };
                     matches.push(Match::of(old, values.collect()));
@@ -131,7 +131,7 @@ impl Bound {
     }
 }
 
-fn bytes_of(text: Option<Value>) -> Result<Bytes> {
+pub(crate) fn bytes_of(text: Option<&Value>) -> Result<Bytes> {
     let text = text.ok_or_else(|| Error::internal("a match lacks its key or value"))?;
     Ok(Bytes::copy_from_slice(text.text()?.as_bytes()))
 }

@@ -23,10 +23,10 @@ const YIELD_BYTES: usize = 64 << 10;
 
 /// Decodes the rows of one table. A row of an untyped table has only its key.
 #[derive(Clone)]
-pub(super) struct RowDecoder(Option<RowCodec>);
+pub(crate) struct RowDecoder(Option<RowCodec>);
 
 impl RowDecoder {
-    pub(super) fn new(table: &UserTable) -> Self {
+    pub(crate) fn new(table: &UserTable) -> Self {
         Self(table.schema.clone().map(|schema| RowCodec::named(&table.name, schema)))
     }
 
@@ -43,6 +43,11 @@ impl RowDecoder {
         row.push(Value::from(&*String::from_utf8_lossy(key)));
         meter::retain(row_bytes(&row))?;
         Ok(row)
+    }
+
+    /// Whether a query shows this `_value` for a row, although it is not the stored one.
+    pub(crate) fn shows(&mut self, table: &Table, row: &Row, value: &[u8]) -> bool {
+        self.converted(table, row).is_ok_and(|converted| converted.is_some_and(|it| it == value))
     }
 
     /// Returns the `_value` that a query shows for a row, if that is not the stored one.
@@ -168,11 +173,12 @@ impl Execution<'_> {
     }
 }
 
-pub(super) fn check_result(bytes: usize) -> Result<()> {
+pub(crate) fn check_result(bytes: usize) -> Result<()> {
     if bytes <= RESULT_BYTES_MAX {
         return Ok(());
     }
-    let message = format!("the values of a write may use {} MiB", RESULT_BYTES_MAX >> 20);
+    let message =
+        format!("the values of a write or a locking query may use {} MiB", RESULT_BYTES_MAX >> 20);
     Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
         .with_hint("Return fewer columns, or change fewer rows."))
 }

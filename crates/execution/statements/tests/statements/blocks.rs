@@ -238,38 +238,27 @@ async fn an_alter_commits_a_backfill_but_never_an_overwritten_value() {
 }
 
 #[tokio::test]
-async fn an_alter_never_ends_the_guard_of_a_locked_row() {
+async fn a_transaction_alters_a_table_that_it_has_locked_and_keeps_the_locks() {
     let client = client().await;
     let lines = "select n from t where id = 1 for update => 10
         insert into t values (3, 30)
-        alter table t add m int => error 0A000";
+        lock table t in share mode
+        alter table t add m int default 1 check (m > 0)
+        alter table t add unique (n)";
     let block = begin(&client, lines).await;
-    script(&client, "update t set n = 11 where id = 1\nselect count(*) from t => 2").await;
-    script(&block, "update t set n = 15 where id = 1\ncommit => error 40001").await;
-
-    // Without a write, nothing commits early, and the guard stays.
-    let lines = "select n from t where id = 1 for update => 11\nalter table t add m int";
-    let block = begin(&client, lines).await;
-    script(&client, "update t set n = 12 where id = 1").await;
-    script(&block, "update t set n = 15 where id = 1\ncommit => error 40003").await;
-
-    // A migration tool may lock a row of its own table.
-    script(&client, "create table versions as select 1 as n").await;
-    let lines = "select n from versions for update => 1
-        insert into t values (3, 30)
-        alter table t add k int
-        commit";
-    begin(&client, lines).await;
-    script(&client, "select n from t order by id => 12; 20; 30").await;
+    let writer = client.start("update t set n = n + 1 where id = 1").await;
+    script(&block, "update t set n = 15 where id = 1\ncommit").await;
+    assert_eq!(writer.await.unwrap(), "UPDATE 1");
+    script(&client, "select n from t order by id => 16; 20; 30").await;
 }
 
 #[tokio::test]
 async fn a_new_table_is_published_before_its_rows_leave_the_old_one() {
     let client = client().await;
     let block = begin(&client, "create table archive as select * from t\ndelete from t").await;
-    script(&client, "delete from t where id = 1").await;
+    script(&client, "alter table t add m int").await;
     script(&block, "commit => error 40003").await;
-    script(&client, "select sum(n) from archive => 30\nselect n from t => 20").await;
+    script(&client, "select sum(n) from archive => 30\nselect sum(n) from t => 30").await;
 }
 
 #[tokio::test]
@@ -300,7 +289,7 @@ async fn rows_cannot_move_into_a_replaced_table_by_a_delete() {
 
 /// Two such transactions could both commit, each having replaced a table that the other had read.
 #[tokio::test]
-async fn a_table_is_not_replaced_where_guards_would_not_hold() {
+async fn a_table_is_not_replaced_where_a_validation_would_not_hold() {
     let client = client().await;
     script(&client, "create table u as select 1 as n, 2 as m").await;
     for replacement in [
@@ -313,8 +302,6 @@ async fn a_table_is_not_replaced_where_guards_would_not_hold() {
             (Isolation::Serializable, "select n from t where id = 1"),
             (Isolation::RepeatableRead, "select n from t where id = 9"),
             (Isolation::Serializable, "update t set n = 0 where id = 2"),
-            (Isolation::ReadCommitted, "select n from t where id = 1 for update"),
-            (Isolation::ReadCommitted, "select n from t order by n for share"),
         ] {
             let block = client.begin(isolation);
             script(&block, &format!("{access}\n{replacement}")).await;
@@ -327,10 +314,11 @@ async fn a_table_is_not_replaced_where_guards_would_not_hold() {
 }
 
 #[tokio::test]
-async fn the_rejection_of_guards_beside_a_large_load_names_the_load() {
+async fn the_rejection_of_a_snapshot_beside_a_large_load_names_the_load() {
     let client = client().await;
     script(&client, "create table big (n int, s text default repeat('x', 500000))").await;
-    let block = begin(&client, "select n from t where id = 1 for update").await;
+    let block = client.begin(Isolation::RepeatableRead);
+    script(&block, "select n from t where id = 1").await;
     assert_eq!(copy(&block, "copy big (n) from stdin", "1\n".repeat(34)).await, Ok(34));
     let message = block.run("commit").await.unwrap_err().to_string();
     assert!(message.contains("also makes a large load into \"big\""), "{message}");
@@ -338,12 +326,12 @@ async fn the_rejection_of_guards_beside_a_large_load_names_the_load() {
 }
 
 #[tokio::test]
-async fn guards_allow_new_tables_and_the_rows_of_private_copies() {
+async fn snapshots_and_locks_allow_new_tables_and_the_rows_of_private_copies() {
     let client = client().await;
     for (isolation, lines) in [
         (Isolation::Serializable, "create table u as select n from t where id = 1"),
         (Isolation::ReadCommitted, "select * from t for update\ncreate table v (n int)"),
-        (Isolation::ReadCommitted, "update t set n = n + 1 returning n\ndrop table v"),
+        (Isolation::ReadCommitted, "select * from t for update\ndrop table v"),
         (
             Isolation::Serializable,
             "truncate t\ninsert into t values (5, 50)\nselect n from t where id = 5 for update",

@@ -1,5 +1,6 @@
 //! Nodes that run statements, and a client that shows their results as text.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -25,8 +26,10 @@ use breccia_sql::postgres::{Event, Mode, unlisted, user_table};
 use breccia_sql::{Asked, Limits, Report, Sql, with_stages};
 use breccia_statements::{PassEvaluator, Request, Statements, Transaction};
 use breccia_testkit::cluster::{Cluster, SHARDS};
+use breccia_testkit::waiting::wait_until;
 use breccia_types::RequestId;
 use futures::TryStreamExt;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) async fn node() -> Node {
@@ -101,6 +104,28 @@ impl Client {
         Self { transaction: Some(self.statements.begin(isolation, &self.account)), ..self.clone() }
     }
 
+    /// Starts a statement, and returns once it waits for a lock or has ended.
+    pub(crate) async fn start(&self, sql: &str) -> JoinHandle<String> {
+        let waits = || {
+            let waits = self.node.transactions().locks().into_iter().filter(|it| !it.is_granted);
+            BTreeSet::from_iter(waits.map(|lock| lock.token))
+        };
+        let (client, sql, earlier) = (self.clone(), sql.to_owned(), waits());
+        let running = tokio::spawn(async move { client.answer(&sql).await });
+        let is_stuck = async || running.is_finished() || !waits().is_subset(&earlier);
+        wait_until("the statement waits or ends", is_stuck).await;
+        running
+    }
+
+    /// Rolls the transaction back to a mark, and waits for the release of its locks.
+    pub(crate) async fn roll_back_to(&self, mark: u64) {
+        let transaction = self.transaction.as_ref().unwrap();
+        transaction.roll_back_to(mark).unwrap();
+        for releasing in transaction.take_releases() {
+            releasing.done().await;
+        }
+    }
+
     /// Like [`Client::run`], but shows a failure as `error 23505`.
     pub(crate) async fn answer(&self, sql: &str) -> String {
         self.run(sql).await.unwrap_or_else(|error| format!("error {}", error.state()))
@@ -170,6 +195,11 @@ impl Client {
 
     async fn select(&self, sql: &str, host: &TestHost) -> Result<Vec<String>> {
         let analyzed = analyze(&QuerySyntax::parse(sql)?, &[], &host.scope())?;
+        if analyzed.locking().is_some() {
+            let analyzed = Arc::new(analyzed);
+            let rows = self.statements.locked_rows(&analyzed, self.request(host, sql)).await?;
+            return Ok(show(&rows, &analyzed.query.outputs));
+        }
         if let Some(transaction) = &self.transaction {
             transaction.take_snapshot().await?;
         }
@@ -282,7 +312,7 @@ impl Session for TestHost {
     }
 
     fn process_id(&self) -> i32 {
-        1
+        0
     }
 
     fn setting(&self, _: &str) -> Option<String> {

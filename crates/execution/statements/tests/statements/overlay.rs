@@ -1,8 +1,7 @@
-//! Queries that see the rows of an open transaction, and record what they have read.
+//! Queries that see the rows of an open transaction.
 
 use breccia_node::Credentials;
-use breccia_reader::overlay::{BufferedRow, Overlay, Seen};
-use breccia_types::limits::TRANSACTION_BYTES_MAX;
+use breccia_reader::overlay::{BufferedRow, Overlay};
 use breccia_types::{AccessMode, Grant, Right};
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -48,7 +47,6 @@ impl Twins {
             let key = Bytes::from(format!("{number:019}"));
             let row = BufferedRow {
                 value: node.get(&u, &key).await.unwrap().map(|row| row.value),
-                stored: node.get(&t, &key).await.unwrap().map(|row| row.value),
                 revision: node.catalog().schema_of(t.id).map(|schema| schema.revision),
             };
             self.overlay.set(t.id, key, Some(row));
@@ -60,17 +58,6 @@ impl Twins {
         client.overlay = Some(self.overlay.clone());
         client.options.is_analytical = self.is_analytical;
         client.answer(sql).await
-    }
-
-    /// Lists the recorded rows as in `t1 u2`, and checks that they have their stored values.
-    async fn guarded(&self) -> String {
-        let mut names = Vec::new();
-        for Seen { table, key, value } in self.overlay.reads().all() {
-            let stored = self.client.node.get(&table, &key).await.unwrap();
-            assert_eq!(value, stored.map(|row| row.value));
-            names.push(table.name.clone() + String::from_utf8_lossy(&key).trim_start_matches('0'));
-        }
-        names.join(" ")
     }
 }
 
@@ -111,51 +98,11 @@ async fn every_kind_of_query_sees_buffered_rows_as_if_they_were_stored() {
 }
 
 #[tokio::test]
-async fn read_committed_guards_only_the_buffered_values_that_were_read() {
+async fn a_buffered_row_is_not_read_under_another_schema() {
     for mut twins in Twins::both().await {
-        twins.write("update u set n = n + 100 where k in (1, 5, 9)").await;
-        assert_eq!(twins.read("select count(*) from t").await, "60");
-        assert_eq!(twins.read("select n from t where k in (1, 2) order by k").await, "101; 2");
-        assert_eq!(twins.guarded().await, "t1");
-        assert_eq!(twins.read("select sum(n) from t where k between 4 and 6").await, "115");
-        assert_eq!(twins.guarded().await, "t1 t5");
+        twins.write("update u set n = n + 100 where k = 1").await;
         twins.client.run("alter table t rename n to m").await.unwrap();
         assert_eq!(twins.read("select m from t where k = 1").await, "error 40001");
-    }
-}
-
-#[tokio::test]
-async fn for_update_guards_exactly_the_returned_rows() {
-    for mut twins in Twins::both().await {
-        let join = "select t.g from t left join u on u.k = t.n + 1 where t.k = 4";
-        for (sql, answer, guarded) in [
-            ("select n from t where k in (1, 99) for update", "1", "t1"),
-            ("select n + 1 from t where k = 1 for share nowait", "2", "t1"),
-            ("select k from t where n = 7 for no key update", "7", "t7"),
-            ("select g from t order by -n for key share limit 2", "0; 2", "t59 t60"),
-            ("select 1 from t, u x where x.k = t.n + 1 and t.k = 4 for update", "1", "t4 u5"),
-            ("select 1 from t, u x where x.k = t.n + 1 and t.k = 4 for update of x", "1", "u5"),
-            (format!("{join} for update of t").as_str(), "1", "t4"),
-            (format!("{join} for update").as_str(), "error 0A000", ""),
-            ("select * from t x for update of t", "error 42P01", ""),
-            ("select * from t for update skip locked", "error 0A000", ""),
-            ("select count(*) from t for update", "error 0A000", ""),
-            ("select distinct g from t for update", "error 0A000", ""),
-            ("select k from t union select 1 for update", "error 0A000", ""),
-            ("select * from (select * from t) s for update", "error 0A000", ""),
-            ("insert into u select * from t for update", "error 0A000", ""),
-        ] {
-            twins.overlay = Overlay::default();
-            assert_eq!(twins.read(sql).await, answer, "{sql}");
-            assert_eq!(twins.guarded().await, guarded, "{sql}");
-        }
-        twins.write("update u set n = 0 where k = 1").await;
-        let sql = "select n from t where k <= 2 order by k for update";
-        assert_eq!(twins.read(sql).await, "0; 2");
-        assert_eq!(twins.guarded().await, "t1 t2");
-        twins.client.run("update t set g = 9 where k = 2").await.unwrap();
-        assert_eq!(twins.read(sql).await, "error 40001");
-        assert_eq!(twins.client.answer(sql).await, "1; 2");
     }
 }
 
@@ -185,17 +132,4 @@ async fn buffered_rows_need_the_permission_to_read_their_keys() {
             );
         }
     }
-}
-
-#[tokio::test]
-async fn reads_beyond_the_size_of_a_transaction_are_rejected() {
-    let table = node().await.create_table("t", Default::default()).await.unwrap();
-    let overlay = Overlay::default();
-    let reads = overlay.reads();
-    let half = Bytes::from(vec![0; TRANSACTION_BYTES_MAX / 2]);
-    let record = |key: &'static str| reads.record(&table, &key.into(), Some(&half));
-    assert_eq!([record("a"), record("a")], [Ok(()), Ok(())]);
-    assert_eq!(record("b").unwrap_err().state().as_str(), "54000");
-    reads.forget(table.id);
-    assert_eq!(reads.bytes(), 0);
 }

@@ -8,6 +8,7 @@ use breccia_postgres_dialect::write::Isolation::{
 };
 use breccia_testkit::waiting::wait_until;
 use futures::future::join_all;
+use tokio::task::JoinHandle;
 
 use crate::cluster::{Client, cluster, node};
 
@@ -19,22 +20,33 @@ struct Session {
     client: Client,
     savepoint: Option<u64>,
     has_ended: bool,
+    /// The statement that waits for a lock.
+    waiting: Option<JoinHandle<String>>,
 }
 
 impl Session {
     async fn answer(&mut self, sql: &str) -> String {
-        let transaction = self.client.transaction.as_ref().unwrap();
         let answer = match sql {
             "savepoint" => {
-                self.savepoint = Some(transaction.mark());
+                self.savepoint = self.client.transaction.as_ref().map(|it| it.mark());
                 "SAVEPOINT".to_owned()
             }
             "rollback" | "rollback to" => "ROLLBACK".to_owned(),
-            sql => self.client.answer(sql).await,
+            "continues" => self.waiting.take().unwrap().await.unwrap(),
+            sql => match self.client.start(sql).await {
+                running if running.is_finished() => running.await.unwrap(),
+                running => {
+                    self.waiting = Some(running);
+                    "waits".to_owned()
+                }
+            },
         };
-        if answer == "ROLLBACK" || answer.starts_with("error") {
-            transaction.roll_back_to(self.savepoint.unwrap_or(0)).unwrap();
-            self.has_ended = self.savepoint.is_none();
+        if self.client.transaction.is_some()
+            && (answer == "ROLLBACK" || answer.starts_with("error"))
+        {
+            let savepoint = self.savepoint.filter(|_| sql != "rollback");
+            self.client.roll_back_to(savepoint.unwrap_or(0)).await;
+            self.has_ended = savepoint.is_none();
         }
         answer
     }
@@ -58,13 +70,17 @@ async fn play_at(client: &Client, schedule: &str, isolation: Isolation) {
         let (name, rest) = line.split_once(' ').unwrap();
         let (sql, results) = rest.split_once(" => ").unwrap();
         let results = Vec::from_iter(results.split(" / "));
-        let begin =
-            || Session { client: client.begin(isolation), savepoint: None, has_ended: false };
+        let begin = || Session {
+            client: if name.starts_with('-') { client.clone() } else { client.begin(isolation) },
+            savepoint: None,
+            has_ended: false,
+            waiting: None,
+        };
         let session = sessions.entry(name).or_insert_with(begin);
         if session.has_ended {
             continue;
         }
-        let answer = if name == "-" { client.answer(sql).await } else { session.answer(sql).await };
+        let answer = session.answer(sql).await;
         let expected = results[(isolation as usize).min(results.len() - 1)];
         assert_eq!(answer, expected, "{isolation:?}: {line}\n{schedule}");
     }
@@ -76,8 +92,13 @@ async fn each_isolation_level_prevents_its_anomalies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_guards_what_its_client_has_seen() {
+async fn transactions_see_their_own_writes_and_conflict_as_their_level_says() {
     play(include_str!("transactions.txt")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_wait_for_locks_as_in_postgresql() {
+    play(include_str!("locks.txt")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -86,10 +107,10 @@ async fn concurrent_increments_through_all_nodes_commit_without_retries() {
     let clients = Vec::from_iter(cluster.nodes.iter().map(Client::new));
     clients[0].run(CREATE).await.unwrap();
     clients[0].run("insert into t select g, 0 from generate_series(0, 5) g").await.unwrap();
-    let work = clients.iter().enumerate().map(|(number, client)| async move {
+    let work = clients.iter().map(|client| async move {
         for _ in 0..10 {
             let open = client.begin(ReadCommitted);
-            for id in (0..6).map(|step| (number + step) % 6) {
+            for id in 0..6 {
                 open.run(&format!("update t set n = n + 1 where id = {id}")).await.unwrap();
             }
             open.run("commit").await.unwrap();
@@ -99,18 +120,14 @@ async fn concurrent_increments_through_all_nodes_commit_without_retries() {
     assert_eq!(clients[1].answer("select min(n), max(n) from t").await, "30|30");
 }
 
-/// Commits increments of one row during `fault`, and returns how many have reported success.
+/// Increments one row in 32 transactions during `fault`, and returns how many have committed.
 async fn increment_during(client: &Client, fault: impl Future<Output = ()>) -> usize {
-    let mut blocks = Vec::new();
-    for _ in 0..32 {
-        let open = client.begin(ReadCommitted);
-        open.run("update counter set n = n + 1 where id = 'k'").await.unwrap();
-        blocks.push(open);
-    }
-    let writers = blocks.chunks(8).map(|share| async move {
+    let writers = (0..4).map(|_| async move {
         let mut commits = 0_usize;
-        for open in share {
-            match open.run("commit").await {
+        for _ in 0..8 {
+            let open = client.begin(ReadCommitted);
+            let update = open.run("update counter set n = n + 1 where id = 'k'").await;
+            match if update.is_ok() { open.run("commit").await } else { update } {
                 Ok(_) => commits += 1,
                 Err(error) => assert_eq!(error.state().as_str(), "40001", "{error}"),
             }
@@ -133,6 +150,7 @@ async fn commits_in_one_shard_apply_once_while_it_is_split_and_its_leader_moves_
         owner.node.splits().split(shard(), None).await.unwrap();
     });
     let mut total = increment_during(&owner, splitting).await;
+    assert_eq!(total, 32);
     for stops in [false, false, true] {
         cluster.settled(3, 0).await;
         let mut position = None;
@@ -145,7 +163,7 @@ async fn commits_in_one_shard_apply_once_while_it_is_split_and_its_leader_moves_
         let client = Client::new(&cluster.nodes[0]);
         let fault = if stops { leader.shutdown() } else { leader.cluster().hand_over() };
         let commits = increment_during(&client, fault).await;
-        assert!(commits > 0);
+        assert_eq!(commits, 32);
         total += commits;
         assert_eq!(client.answer("select n from counter where id = 'k'").await, total.to_string());
         if !stops {

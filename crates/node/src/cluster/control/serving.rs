@@ -28,6 +28,7 @@ use crate::storage::health::NodeHealth;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
 use crate::transactions::advisory;
+use crate::transactions::locks::Succession;
 
 /// The number of entries that a replica can replay without noticeably delaying the others.
 const SHORT_REPLAY_ENTRIES: u64 = 1_000;
@@ -146,6 +147,7 @@ impl Control {
             Ask::Cancel { key } => self.cancel(key),
             Ask::Connections { request } => self.serve_connections(request),
             Ask::Locks => Answer::Connections { connections: Vec::new(), locks: self.locks() },
+            Ask::InheritLocks { succession } => self.inherit_locks(succession).await,
             Ask::Claim { probe } => self.serve_claim(probe).await,
             Ask::Attempt { attempt } => self.report_attempt(attempt),
             Ask::Transactions => self.report_transactions(),
@@ -155,8 +157,9 @@ impl Control {
     }
 
     async fn transfer(&self, shard: ShardId, to: ReplicaId) -> Answer {
-        match self.group(shard) {
-            Some(group) => done(group.transfer_leader(to).await),
+        let local = self.shards.load().get(&shard).cloned();
+        match local.zip(self.reporter.node()) {
+            Some((local, node)) => done(node.inner.transactions.locks.transfer(&local, to).await),
             None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
         }
     }
@@ -199,15 +202,18 @@ impl Control {
     }
 
     fn locks(&self) -> Vec<Lock> {
-        self.reporter
-            .node()
-            .map(|node| node.inner.transactions.advisory.locks())
-            .unwrap_or_default()
+        self.reporter.node().map(|node| node.inner.transactions.locks.local()).unwrap_or_default()
+    }
+
+    async fn inherit_locks(&self, succession: Succession) -> Answer {
+        let serve = |node: Node| async move { node.inner.transactions.locks.inherit(succession) };
+        self.on_node(serve, |()| Answer::Done).await
     }
 
     async fn serve_claim(&self, probe: advisory::Probe) -> Answer {
-        let serve =
-            |node: Node| async move { Ok(node.inner.transactions.advisory.serve(probe).await) };
+        let serve = |node: Node| async move {
+            Ok(node.inner.transactions.locks.advisory.serve(probe).await)
+        };
         self.on_node(serve, |state| Answer::Claim { state }).await
     }
 

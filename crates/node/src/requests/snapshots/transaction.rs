@@ -26,7 +26,7 @@ use super::validation::SnapshotValidator;
 use super::wire::SnapshotRequest;
 use crate::base::context;
 use crate::node::Node;
-use crate::transactions::TableStep;
+use crate::transactions::{TableStep, Transactions};
 
 /// The id and the schema's revision of each table, by its name.
 pub(super) type Tables = BTreeMap<String, (TableId, Option<u64>)>;
@@ -166,7 +166,11 @@ impl TransactionSnapshot {
     /// # Errors
     /// [`RequestError::GuardFailed`] for such a conflict, or as
     /// [`Transactions::edit`](crate::Transactions::edit).
-    pub async fn commit(&self, node: &Node, steps: Vec<TableStep>) -> Result<(), RequestError> {
+    pub async fn commit(
+        &self,
+        transactions: Transactions<'_>,
+        steps: Vec<TableStep>,
+    ) -> Result<(), RequestError> {
         let mut reads = self.reads.as_ref().map(|it| it.lock().shards.clone()).unwrap_or_default();
         for TableStep { table, step } in &steps {
             let Some(key) = step.key() else { continue };
@@ -178,7 +182,7 @@ impl TransactionSnapshot {
         reads.retain(|_, own| !own.is_empty());
         let snapshots = Arc::clone(&self.snapshots);
         let validator = SnapshotValidator { snapshots, reads };
-        node.transactions().edit_validated(steps, Arc::new(validator)).await.map(drop)
+        transactions.edit_validated(steps, Arc::new(validator)).await.map(drop)
     }
 
     fn add(&self, add: impl FnOnce(&mut ReadSet)) {

@@ -5,7 +5,9 @@
 //! proposal waits as a whole, so one that gives up has had no effect, and never will.
 //!
 //! Safety does not depend on the queue of writes: the state machine checks every command again.
+//! It knows nothing of the locks of open transactions, for which a write waits first (`open.rs`).
 
+mod open;
 mod queue;
 mod reads;
 mod turn;
@@ -24,6 +26,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
+use self::open::OpenLocks;
+pub(crate) use self::open::{Handover, POLL};
 use self::queue::{Needs, Obstacle, Queue, Released, Ticket};
 pub(crate) use self::reads::read_claim;
 use self::turn::{Admission, Place, Turn};
@@ -31,7 +35,7 @@ use super::local::LocalShard;
 use super::replica::ShardData;
 
 /// The longest wait of a request. An abandoned transaction is resolved in less than half of it.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The number and the total size of the requests that may wait in one shard.
 const WAITERS_MAX: usize = 10_000;
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -50,11 +54,16 @@ pub(crate) struct Waits {
     /// Wakes the task that serves the queue.
     changed: Notify,
     runtime: OnceLock<Handle>,
+    /// Odd if a write without row locks has been proposed since a lock was last granted.
+    unlocked_writes: AtomicU64,
+    /// A value of `unlocked_writes` up to which all these writes are applied.
+    settled_writes: AtomicU64,
 }
 
 #[derive(Default)]
 struct State {
     queue: Queue<Waiter>,
+    open: OpenLocks,
     waiting_bytes: usize,
     is_served: bool,
     swept_at: Option<Instant>,
@@ -70,6 +79,9 @@ struct Waiter {
     until: Instant,
     reply: oneshot::Sender<Result<Turn, WaitError>>,
 }
+
+/// The end of a wait, and where to report it.
+type Resumed = (oneshot::Sender<Result<Turn, WaitError>>, Result<Turn, WaitError>);
 
 /// Statistics of the waits for locks since the replica was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -88,6 +100,8 @@ pub(crate) struct WaitCounters {
 #[derive(Debug, Clone)]
 pub(crate) enum WaitError {
     TimedOut,
+    /// An open transaction has locked a row, and the command does not wait.
+    Locked,
     Sealed,
     Log(ProposeError),
 }
@@ -116,16 +130,19 @@ impl Waits {
 
     pub(crate) fn counters(&self) -> WaitCounters {
         let state = self.state.read();
-        let mut waiting = state.queue.waiting();
         WaitCounters {
-            waiting: waiting.len() as u64,
-            longest: waiting.next().map(|waiter| waiter.since.elapsed()).unwrap_or_default(),
+            waiting: state.waiting().count() as u64,
+            longest: state.waiting().map(|it| it.since.elapsed()).max().unwrap_or_default(),
             ..state.counters
         }
     }
 }
 
 impl State {
+    fn waiting(&self) -> impl Iterator<Item = &Waiter> {
+        self.queue.waiting().chain(self.open.parked.waiting().map(|parked| &parked.waiter))
+    }
+
     fn on_wait_ended(&mut self, waiter: &Waiter, now: Instant) {
         let micros = u64::try_from((now - waiter.since).as_micros()).unwrap_or(u64::MAX);
         self.counters.wait_micros = self.counters.wait_micros.saturating_add(micros);
@@ -151,9 +168,22 @@ impl LocalShard {
             let ticket = state.queue.run(needs);
             return self.start(state, ticket, commands).map(Admission::Running);
         };
+        let (waiter, admission) = self.waiter(state, &needs, commands, deadline)?;
+        state.queue.wait(needs, obstacle, waiter);
+        Ok(admission)
+    }
+
+    /// Accounts for a request that the caller then queues.
+    fn waiter(
+        &self,
+        state: &mut State,
+        needs: &Needs,
+        commands: Vec<Command>,
+        deadline: Option<Instant>,
+    ) -> Result<(Waiter, Admission), WaitError> {
         let payloads: usize = commands.iter().map(|command| command.payload.len()).sum();
         let bytes = payloads + needs.claims.len() * size_of::<Claim>();
-        let waiters = state.queue.waiting().len();
+        let waiters = state.queue.waiting().len() + state.open.parked.waiting().len();
         // An empty queue accepts a request of any size.
         if waiters >= WAITERS_MAX || waiters > 0 && state.waiting_bytes + bytes > WAITING_BYTES_MAX
         {
@@ -164,7 +194,6 @@ impl LocalShard {
         let left = deadline.map_or(WAIT_MAX, |at| breccia_router::without_margin(at - since));
         let until = since + left.min(WAIT_MAX);
         let (reply, turn) = oneshot::channel();
-        state.queue.wait(needs, obstacle, Waiter { commands, bytes, since, until, reply });
         state.waiting_bytes += bytes;
         state.counters.waits += 1;
         if !std::mem::replace(&mut state.is_served, true) {
@@ -172,7 +201,7 @@ impl LocalShard {
             let serving = serve(waits, Arc::downgrade(&self.data), Arc::downgrade(&self.group));
             self.data.waits.runtime().spawn(serving);
         }
-        Ok(Admission::Waiting { since, turn })
+        Ok((Waiter { commands, bytes, since, until, reply }, Admission::Waiting { since, turn }))
     }
 
     /// Proposes the commands of a request whose turn has come. Dropping the turn locks the state.
@@ -210,7 +239,9 @@ impl LocalShard {
         let now = Instant::now();
         let ending = self.ending();
         let gives_up = |it: &Waiter| ending.is_some() || it.until <= now || it.reply.is_closed();
-        for waiter in state.queue.withdraw(gives_up) {
+        let parked = state.open.parked.withdraw(|parked| gives_up(&parked.waiter));
+        let parked = parked.into_iter().map(|parked| parked.waiter);
+        for waiter in state.queue.withdraw(gives_up).into_iter().chain(parked) {
             state.on_wait_ended(&waiter, now);
             state.counters.timeouts += u64::from(waiter.until <= now);
             replies.push((waiter.reply, Err(ending.clone().unwrap_or(WaitError::TimedOut))));
@@ -221,21 +252,28 @@ impl LocalShard {
         }
         let released = state.queue.release(&*self.data.locks().read());
         for Released { item: waiter, ticket } in released {
-            state.on_wait_ended(&waiter, now);
-            let mut turn = self.start(&mut state, ticket, waiter.commands);
-            if let Ok(turn) = &mut turn {
-                turn.waited_until = Some(now);
-            }
-            replies.push((waiter.reply, turn));
+            replies.push(self.resume(&mut state, waiter, ticket));
         }
-        let is_served = state.queue.waiting().len() > 0;
+        replies.append(&mut self.unpark(&mut state));
+        let is_served = state.waiting().next().is_some();
         state.is_served = is_served;
-        // Sending drops the turn if its client has just stopped waiting.
         drop(state);
-        for (reply, turn) in replies {
-            let _ = reply.send(turn);
-        }
+        send(replies);
         is_served
+    }
+
+    /// Starts a request that has waited.
+    fn resume(&self, state: &mut State, waiter: Waiter, ticket: Option<Ticket>) -> Resumed {
+        let now = Instant::now();
+        state.on_wait_ended(&waiter, now);
+        if !waiter.commands.is_empty() {
+            self.data.waits.note_unlocked_write();
+        }
+        let mut turn = self.start(state, ticket, waiter.commands);
+        if let Ok(turn) = &mut turn {
+            turn.waited_until = Some(now);
+        }
+        (waiter.reply, turn)
     }
 
     /// Frees the places of requests whose futures are no longer polled.
@@ -259,6 +297,13 @@ impl LocalShard {
     }
 }
 
+/// The state must not be locked, because sending drops the turn of a client that has just left.
+fn send(replies: Vec<Resumed>) {
+    for (reply, turn) in replies {
+        let _ = reply.send(turn);
+    }
+}
+
 /// Serves a queue until it is empty, without keeping the replica's files open.
 async fn serve(waits: Arc<Waits>, data: Weak<ShardData>, group: Weak<RaftGroup>) {
     loop {
@@ -271,6 +316,7 @@ async fn serve(waits: Arc<Waits>, data: Weak<ShardData>, group: Weak<RaftGroup>)
     }
     let mut state = waits.state.write();
     state.queue.withdraw(|_| true);
+    state.open.parked.withdraw(|_| true);
     state.waiting_bytes = 0;
     state.is_served = false;
 }

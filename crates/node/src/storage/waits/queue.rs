@@ -30,6 +30,7 @@ pub(super) struct Queue<T> {
 pub(super) struct Ticket(u64);
 
 /// A request, as far as waiting is concerned.
+#[derive(Clone)]
 pub(super) struct Needs {
     pub(super) kind: Kind,
     pub(super) claims: Vec<Claim>,

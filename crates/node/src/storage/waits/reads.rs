@@ -41,7 +41,7 @@ impl LocalShard {
             && self.ending().is_none()
     }
 
-    async fn read_turn(&self, needs: Needs) -> Result<Turn, WaitError> {
+    pub(super) async fn read_turn(&self, needs: Needs) -> Result<Turn, WaitError> {
         let admission = {
             let mut state = self.data.waits.state.write();
             let obstacle = self.obstacle(&state, &needs);

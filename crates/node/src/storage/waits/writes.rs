@@ -2,14 +2,17 @@
 
 use breccia_replication::{Proposal, ProposeError, ShardConsensus};
 use breccia_shard::Services;
-use breccia_shard::transactions::{Claim, Reply, Request, SERVICE_ID, lock_timeout_of};
+use breccia_shard::transactions::{
+    Claim, Decide, Intent, Reply, Request, SERVICE_ID, Verdict, lock_timeout_of,
+};
 use breccia_types::{Command, NodeClock, Outcome};
 use futures::future::{BoxFuture, Either, FutureExt, TryFutureExt, ready};
 use tokio::time::Instant;
 
-use super::WaitError;
 use super::queue::{Kind, Needs};
+use super::{State, WaitError};
 use crate::storage::local::LocalShard;
+use crate::storage::row_locks::{Owner, Standing, UNLOCKED};
 
 type Outcomes = Result<Vec<Outcome>, WaitError>;
 
@@ -21,25 +24,23 @@ impl LocalShard {
     /// `deadline`. Calls that write the same row take effect in order.
     pub(crate) fn submit(
         &self,
-        commands: Vec<Command>,
+        (commands, standing): (Vec<Command>, Option<Standing>),
         services: &Services,
         clock: &NodeClock,
         deadline: Option<Instant>,
     ) -> Result<impl Future<Output = Outcomes> + Send + use<>, WaitError> {
         let submitted = if commands.first().is_some_and(|first| first.service == SERVICE_ID) {
-            self.submit_transaction(commands, clock, deadline)?
+            self.submit_transaction(commands, standing, clock, deadline)?
         } else {
-            self.submit_writes(commands, services, deadline)?
+            self.submit_writes(commands, standing, services, deadline)?
         };
-        Ok(match submitted {
-            Either::Left(proposal) => Either::Left(proposal.map_err(WaitError::Log)),
-            Either::Right(queued) => Either::Right(queued),
-        })
+        Ok(outcomes(submitted))
     }
 
     fn submit_writes(
         &self,
         commands: Vec<Command>,
+        standing: Option<Standing>,
         services: &Services,
         deadline: Option<Instant>,
     ) -> Result<Submitted, WaitError> {
@@ -49,17 +50,32 @@ impl LocalShard {
             return Err(WaitError::Log(ProposeError::NoQuorum));
         }
         let state = self.data.waits.state.read();
-        if !state.queue.has_claims() && self.data.locks().is_empty() {
+        let open = &state.open;
+        if !state.queue.has_claims()
+            && self.data.locks().is_empty()
+            && !open.parked.has_claims()
+            && (open.table.is_empty() || !claims().any(|claim| open.table.blocks(&claim)))
+        {
+            self.data.waits.note_unlocked_write();
             return self.propose_now(commands);
         }
         drop(state);
-        let needs = Needs { kind: Kind::Write, claims: claims().collect() };
-        self.enqueue(needs, commands, true, deadline)
+        let needs = self.needs(Kind::Write, claims().collect());
+        let state = &mut *self.data.waits.state.write();
+        if standing.is_none()
+            && let Some(obstacle) = self.open_obstacle(state, &needs)
+        {
+            let parked = self.park(state, (needs, obstacle), commands, deadline)?;
+            return Ok(Either::Right(parked.outcomes().boxed()));
+        }
+        self.data.waits.note_unlocked_write();
+        self.enqueue(state, needs, commands, true, deadline)
     }
 
     fn submit_transaction(
         &self,
         commands: Vec<Command>,
+        standing: Option<Standing>,
         clock: &NodeClock,
         deadline: Option<Instant>,
     ) -> Result<Submitted, WaitError> {
@@ -76,16 +92,82 @@ impl LocalShard {
         let Some(request) = last.filter(|_| commands.len() == 1) else {
             return self.propose_now(commands);
         };
-        let kind = match &request {
-            // The log will reject the command, so it need not wait for locks.
-            _ if self.uses_dropped_table(&request) => return self.propose_now(commands),
-            Request::Prepare(prepare) => Kind::Prepare(prepare.attempt),
-            _ if request.waits() => Kind::Write,
-            _ => return self.propose_now(commands),
+        // The log will reject a command for a dropped table, so it need not wait for locks.
+        let submitted = if request.steps().is_empty() || self.uses_dropped_table(&request) {
+            self.propose_now(commands)?
+        } else {
+            self.submit_steps(&request, commands, standing, deadline)?
         };
-        let needs = Needs { kind, claims: request.claims().collect() };
+        Ok(match standing {
+            Some(Standing::Holder { owner, releases: true, .. }) if may_commit(&request) => {
+                self.releasing(submitted, owner)
+            }
+            _ => submitted,
+        })
+    }
+
+    fn submit_steps(
+        &self,
+        request: &Request,
+        commands: Vec<Command>,
+        standing: Option<Standing>,
+        deadline: Option<Instant>,
+    ) -> Result<Submitted, WaitError> {
+        let kind = match request {
+            Request::Prepare(prepare) => Kind::Prepare(prepare.attempt),
+            _ => Kind::Write,
+        };
+        let needs = self.needs(kind, request.claims().collect());
         let limit = commands.first().and_then(lock_timeout_of).map(|it| Instant::now() + it);
-        self.enqueue(needs, commands, request.waits(), deadline.into_iter().chain(limit).min())
+        let deadline = deadline.into_iter().chain(limit).min();
+        let state = &mut *self.data.waits.state.write();
+        if let Some(Standing::Holder { owner, token, .. }) = standing {
+            self.check_open(state)?;
+            if !state.open.table.is_intact(owner, token) {
+                return self.refuse(request, &commands);
+            }
+            state.open.table.note_commit(owner);
+        } else if standing != Some(Standing::Exempt) && self.open_obstacle(state, &needs).is_some()
+        {
+            // Its coordinator locks the rows, unless it has not learned of an upgrade yet.
+            return if standing.is_some() { Err(WaitError::Locked) } else { Ok(conflict()) };
+        } else {
+            self.data.waits.note_unlocked_write();
+        }
+        if kind == Kind::Write && !request.waits() {
+            return self.propose_now(commands);
+        }
+        self.enqueue(state, needs, commands, request.waits(), deadline)
+    }
+
+    /// Fails the steps of an owner that has lost its locks. An earlier copy of a decision may have
+    /// committed, which only the log can tell.
+    fn refuse(&self, request: &Request, commands: &[Command]) -> Result<Submitted, WaitError> {
+        let Request::Decide(Decide { attempt, shard, identity, .. }) = *request else {
+            return Err(WaitError::Locked);
+        };
+        let abort = Request::Decide(Decide { attempt, shard, identity, intent: Intent::Abort });
+        let abort = abort.command(commands.first().and_then(|command| command.request_id));
+        let aborting = outcomes(self.propose_now(vec![abort])?).map_ok(|mut outcomes| {
+            if matches!(reply_among(&outcomes), Some(Reply::Aborted)) {
+                outcomes = vec![Ok(Reply::RowChanged { index: UNLOCKED }.encode())];
+            }
+            outcomes
+        });
+        Ok(Either::Right(aborting.boxed()))
+    }
+
+    /// Releases an owner's locks as soon as a command has committed its rows.
+    fn releasing(&self, submitted: Submitted, owner: Owner) -> Submitted {
+        let shard = self.clone();
+        let releasing = outcomes(submitted).inspect_ok(move |outcomes| {
+            if let Some(Reply::Committed(_) | Reply::CommittedEdits { .. } | Reply::Done { .. }) =
+                reply_among(outcomes)
+            {
+                shard.release_committed(owner);
+            }
+        });
+        Either::Right(releasing.boxed())
     }
 
     fn uses_dropped_table(&self, request: &Request) -> bool {
@@ -99,29 +181,55 @@ impl LocalShard {
         proposal.map(Either::Left).ok_or(WaitError::Sealed)
     }
 
-    /// Passes commands through the queue. Only a prepare may decline to wait.
-    fn enqueue(
-        &self,
-        mut needs: Needs,
-        commands: Vec<Command>,
-        may_wait: bool,
-        deadline: Option<Instant>,
-    ) -> Result<Submitted, WaitError> {
+    fn needs(&self, kind: Kind, mut claims: Vec<Claim>) -> Needs {
         let locks = self.data.locks().read();
-        for claim in &mut needs.claims {
+        for claim in &mut claims {
             if let Claim::Row { table, mode, .. } = claim {
                 *mode = locks.effective_mode(*table, *mode);
             }
         }
-        drop(locks);
-        let mut state = self.data.waits.state.write();
-        let outcomes = match self.obstacle(&state, &needs) {
-            None if needs.kind == Kind::Write => return self.propose_now(commands),
-            Some(_) if !may_wait => ready(Ok(vec![Ok(Reply::Conflict.encode())])).boxed(),
-            obstacle => {
-                self.admit(&mut state, needs, obstacle, commands, deadline)?.outcomes().boxed()
-            }
-        };
-        Ok(Either::Right(outcomes))
+        Needs { kind, claims }
     }
+
+    /// Passes commands through the queue. Only a prepare may decline to wait.
+    fn enqueue(
+        &self,
+        state: &mut State,
+        needs: Needs,
+        commands: Vec<Command>,
+        may_wait: bool,
+        deadline: Option<Instant>,
+    ) -> Result<Submitted, WaitError> {
+        match self.obstacle(state, &needs) {
+            None if needs.kind == Kind::Write => self.propose_now(commands),
+            Some(_) if !may_wait => Ok(conflict()),
+            obstacle => {
+                let admission = self.admit(state, needs, obstacle, commands, deadline)?;
+                Ok(Either::Right(admission.outcomes().boxed()))
+            }
+        }
+    }
+}
+
+fn outcomes(submitted: Submitted) -> impl Future<Output = Outcomes> + Send {
+    match submitted {
+        Either::Left(proposal) => Either::Left(proposal.map_err(WaitError::Log)),
+        Either::Right(queued) => Either::Right(queued),
+    }
+}
+
+fn conflict() -> Submitted {
+    Either::Right(ready(Ok(vec![Ok(Reply::Conflict.encode())])).boxed())
+}
+
+fn may_commit(request: &Request) -> bool {
+    match request {
+        Request::Decide(_) => true,
+        Request::Finish(finishes) => finishes.iter().all(|it| it.verdict != Verdict::Discard),
+        _ => false,
+    }
+}
+
+fn reply_among(outcomes: &[Outcome]) -> Option<Reply> {
+    Reply::decode(outcomes.first()?.clone().ok()?).ok()
 }

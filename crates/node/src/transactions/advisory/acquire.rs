@@ -43,7 +43,7 @@ pub(super) struct Ticket {
 impl Ticket {
     /// Returns `None` if the lock is taken and the wish does not wait.
     pub(super) async fn acquire(node: &Host, wish: Wish) -> Result<Option<Self>, LockError> {
-        let registry = &node.handle().advisory;
+        let registry = &node.handle().locks.advisory;
         let epoch = registry.join_epoch(node).await?;
         let lock = Lock {
             token: rand::random(),
@@ -120,7 +120,7 @@ impl Ticket {
         let blocker = wish.blocker(&claims, position);
         if let Some(stored) = claims.get(position).filter(|it| it.token == own.token) {
             self.lock = Lock { since: stored.since, is_granted: blocker.is_none(), ..self.lock };
-            self.node.handle().advisory.note_queued(self.lock);
+            self.node.handle().locks.advisory.note_queued(self.lock);
         } else if wish.waits || blocker.is_none() {
             // Only a probe can make room in a queue that is full of ended claims.
             let first = claims.first().copied().filter(|_| ended.is_none());
@@ -139,7 +139,7 @@ impl Drop for Ticket {
     /// Other nodes learn of the end by their probes. The row is only tidied.
     fn drop(&mut self) {
         let Lock { key, token, .. } = self.lock;
-        self.node.handle().advisory.remove(token);
+        self.node.handle().locks.advisory.remove(token);
         if self.may_be_stored {
             let node = Arc::clone(&self.node);
             self.runtime.spawn(async move {

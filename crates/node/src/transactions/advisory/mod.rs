@@ -1,8 +1,8 @@
 //! Advisory locks, which `docs/internals/advisory-locks.md` explains.
 //!
 //! A replicated row lists the *claims* on a lock (`rows.rs`), and only a claim's own node knows
-//! whether it has ended (`registry.rs`). `acquire.rs` waits for a claim's turn, and `watch.rs` finds
-//! deadlocks and lost locks. This module counts the calls of one connection.
+//! whether it has ended (`registry.rs`). `acquire.rs` waits for a claim's turn, and `watch.rs` notices
+//! lost locks. This module counts the calls of one connection.
 
 mod acquire;
 mod registry;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use breccia_types::kv::Row;
 use breccia_types::limits::CONNECTION_LOCKS_MAX;
-use breccia_types::lock::{Lock, LockCall, LockKey, LockMode};
+use breccia_types::lock::{LockCall, LockKey, LockMode};
 use breccia_types::{NodeId, RequestError, Table};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use self::acquire::{Ticket, Wish};
 pub(crate) use self::registry::{ClaimState, Probe, Registry};
 use super::Handle;
+use super::locks::LockError;
 use crate::base::context::RequestContext;
 
 pub(crate) type Host = Arc<dyn LockHost>;
@@ -56,9 +57,6 @@ pub(crate) trait LockHost: Send + Sync {
         within: Duration,
     ) -> BoxFuture<'_, Option<ClaimState>>;
 
-    /// Returns no locks if the node does not respond in time.
-    fn locks_of(&self, node: NodeId, within: Duration) -> BoxFuture<'_, Vec<Lock>>;
-
     /// Closes a connection to this node that has lost its locks.
     fn evict(&self, process_id: i32);
 }
@@ -67,26 +65,6 @@ pub(crate) trait LockHost: Send + Sync {
 pub struct AdvisoryLocks {
     node: Host,
     state: Mutex<State>,
-}
-
-/// Why a lock was not taken.
-#[derive(Debug, Clone, PartialEq, thiserror::Error)]
-pub enum LockError {
-    /// Waiting would never end.
-    #[error("deadlock detected")]
-    Deadlock,
-    /// The wait has exceeded the lock timeout.
-    #[error("canceling statement due to lock timeout")]
-    Timeout,
-    /// A limit on the number of locks is reached.
-    #[error("{0} has too many advisory locks")]
-    TooMany(&'static str),
-    /// Other nodes have taken this node for dead.
-    #[error("terminating connection due to the loss of its advisory locks")]
-    Lost,
-    /// A request to a shard has failed.
-    #[error(transparent)]
-    Request(#[from] RequestError),
 }
 
 #[derive(Default)]

@@ -206,7 +206,7 @@ impl Registry {
         }
     }
 
-    pub(super) fn report_deadlock(&self, token: u64) {
+    pub(crate) fn report_deadlock(&self, token: u64) {
         if let Some(entry) = self.state.lock().claims.get(&token) {
             entry.deadlocked.cancel();
         }

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use breccia_ring::slot_of;
 use breccia_transactions::is_unknown;
-use breccia_types::lock::{LockKey, LockMode};
+use breccia_types::lock::{LockKey, LockKind, LockMode};
 use breccia_types::table::ADVISORY_LOCKS_TABLE_ID;
 use breccia_types::transaction::Step;
 use breccia_types::wire::{DecodeError, Reader, Writer};
@@ -37,7 +37,7 @@ pub(super) struct Claim {
 }
 
 pub(super) fn queue_key(key: LockKey) -> Bytes {
-    [&[1 + u8::from(key.is_pair)][..], &key.bits.to_be_bytes()].concat().into()
+    [&[1 + u8::from(key.kind == LockKind::Pair)][..], &key.bits.to_be_bytes()].concat().into()
 }
 
 pub(super) fn epoch_key(node: NodeId) -> Bytes {
@@ -96,7 +96,7 @@ pub(super) async fn update(
     let handle = node.handle();
     let deadline = context::write_deadline();
     // The requests of one node take turns, so that only those of different nodes can conflict.
-    let turn = handle.advisory.turn(slot_of(Partition::WholeKey, &key));
+    let turn = handle.locks.advisory.turn(slot_of(Partition::WholeKey, &key));
     let _turn = timeout_at(deadline, turn).await.or(Err(RequestError::DeadlineExceeded))?;
     let mut retries = Retries::until(deadline);
     loop {

@@ -9,7 +9,7 @@ use crate::requests::advisory::host;
 use crate::transactions::TableStep;
 use crate::{Node, NodeConfig};
 
-const KEY: LockKey = LockKey { bits: 7, is_pair: false };
+const KEY: LockKey = LockKey { bits: 7, kind: LockKind::Number };
 const LOCK: LockCall =
     LockCall::Lock { key: KEY, mode: LockMode::Exclusive, is_transactional: false, waits: true };
 
@@ -22,7 +22,7 @@ fn rows_keep_their_format() {
     let expected = "010109000000000000000100000000000000020106";
     assert_eq!(value.as_ref().map(hex::encode).as_deref(), Some(expected));
     assert_eq!(rows::decode(value), Ok(claims.to_vec()));
-    let pair = LockKey { is_pair: true, ..KEY };
+    let pair = LockKey { kind: LockKind::Pair, ..KEY };
     let keys = [rows::epoch_key(NodeId::new(9)), rows::queue_key(KEY), rows::queue_key(pair)];
     let expected = ["000000000000000009", "010000000000000007", "020000000000000007"];
     assert_eq!(keys.map(hex::encode), expected);

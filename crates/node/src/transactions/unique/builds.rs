@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::BUSY;
 use super::reads::Reads;
 use crate::transactions::NodeCluster;
+use crate::transactions::sender::{Sender, Sending};
 
 /// How long the reads or the commit of background work may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,5 +65,5 @@ pub(super) async fn commit_steps(
         lock_timeout: None,
         validator: None,
     };
-    Box::pin(commit(cluster, transaction)).await.map(drop)
+    Box::pin(commit(&Sending { cluster, sender: Sender::Exempt }, transaction)).await.map(drop)
 }

@@ -29,9 +29,10 @@ pub(crate) use self::builds::claim_page;
 use self::reads::Reads;
 pub(crate) use self::upkeep::Upkeep;
 pub(crate) use self::writes::Guarded;
-use super::{Coordinators, Transactions};
+use super::{Coordinators, Sender, Transactions};
 use crate::base::context;
 use crate::base::view::ClusterView;
+use crate::storage::row_locks::UNLOCKED;
 
 /// The size of the rows and programs from which they are evaluated on a thread that may block.
 const INLINE_BYTES_MAX: usize = 32 << 10;
@@ -53,15 +54,17 @@ impl Coordinators {
     pub(super) async fn coordinate(
         &self,
         transaction: Transaction,
+        sender: Sender,
         extra_bytes: usize,
         arbiters: &[u32],
     ) -> Result<Edited, RequestError> {
         let forecasts = self.forecasts(&transaction.steps);
         if !forecasts.is_empty() {
-            return Box::pin(self.claim(transaction, forecasts, extra_bytes, arbiters)).await;
+            return Box::pin(self.claim(transaction, sender, forecasts, extra_bytes, arbiters))
+                .await;
         }
         let first = transaction.steps.first().and_then(|placed| placed.step.table());
-        match self.attach(transaction, extra_bytes).await {
+        match self.attach(transaction, sender, extra_bytes).await {
             // This node and a shard disagree on the schema.
             Err(RequestError::GuardFailed { index }) if index == UNCLAIMED as usize => {
                 Err(first.map_or(BUSY, |table| RequestError::SchemaChanged { id: table.id }))
@@ -79,6 +82,7 @@ impl Coordinators {
     async fn claim(
         &self,
         transaction: Transaction,
+        sender: Sender,
         mut forecasts: BTreeMap<TableId, Forecast>,
         extra_bytes: usize,
         arbiters: &[u32],
@@ -95,8 +99,11 @@ impl Coordinators {
             let conflicts = self.plan(&mut attempt.steps, forecasts, purpose, deadline).await?;
             attempt.timeout = deadline.saturating_duration_since(Instant::now());
             attempt.lock_timeout = attempt.lock_timeout.filter(|limit| *limit < attempt.timeout);
-            match self.attach(attempt, extra_bytes + size_of_val(given.as_slice())).await {
-                Err(RequestError::GuardFailed { index }) if index >= given.len() => {
+            let extra_bytes = extra_bytes + size_of_val(given.as_slice());
+            match self.attach(attempt, sender.clone(), extra_bytes).await {
+                Err(RequestError::GuardFailed { index })
+                    if index >= given.len() && index != UNLOCKED as usize =>
+                {
                     is_tentative &= !conflicts.contains_key(&index);
                     if let Some(Conflict { claim, .. }) = conflicts.get(&index)
                         && arbiters.contains(&claim.entry.value.constraint)

@@ -15,6 +15,7 @@ use breccia_types::{RequestError, Table};
 use super::check_size;
 use super::reads::Reads;
 use crate::base::context;
+use crate::transactions::Sender;
 use crate::transactions::{StatementId, TableStep, Transactions};
 
 /// A write of one row, with the guard that keeps its condition true.
@@ -67,7 +68,8 @@ impl Transactions<'_> {
     ) -> Result<Vec<KvReply>, RequestError> {
         let transaction = self.statement(self.steps_of(table, writes)?, id);
         check_size(&transaction.steps, 0)?;
-        let edited = self.handle.coordinators.coordinate(transaction, 0, &[]).await;
+        let edited =
+            self.handle.coordinators.coordinate(transaction, Sender::Patient, 0, &[]).await;
         let edited = edited.map_err(|error| self.caller.reasons().of(error))?;
         Ok(replies(&Vec::from_iter(writes.iter().map(|it| it.write)), &edited))
     }

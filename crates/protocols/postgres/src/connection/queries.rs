@@ -90,7 +90,7 @@ impl<'s> Connection<'s> {
         })
     }
 
-    /// Opens the buffer if later statements or the commit depend on what a query reads.
+    /// Opens the buffer if a query leaves locks or a snapshot for later statements.
     async fn admit_query(&mut self, plan: &Plan) -> Result<()> {
         let isolation = self.fix_isolation()?;
         let locking = plan.analyzed.locking().filter(|_| !plan.is_local);

@@ -208,6 +208,7 @@ impl Connection<'_> {
         transaction.block = Block::Failed;
         let checkpoint = transaction.latest();
         self.client.database.release_locks(checkpoint.lock_mark);
+        self.client.database.release_rows(checkpoint.mark);
         let previous = std::mem::replace(&mut self.settings, checkpoint.settings.clone());
         // The queries stop now, but the names of their portals exist until the rollback.
         for portal in

@@ -158,7 +158,9 @@ impl Connection<'_> {
             (_, Some(write)) => write.analyzed.verb(),
             _ => "COPY FROM",
         };
-        self.check_writable(verb)?;
+        if !matches!(&prepared.command, Some(Command::Define(syntax)) if syntax.is_lock()) {
+            self.check_writable(verb)?;
+        }
         if let Some(Command::Define(syntax)) = &prepared.command
             && syntax.is_concurrent()
             && self.transaction().block != Block::Single

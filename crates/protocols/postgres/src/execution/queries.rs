@@ -39,6 +39,10 @@ impl Execution<'_> {
             });
             return Ok(Started::Complete { rows: running.await?, reads: Vec::new() });
         }
+        if plan.analyzed.locking().is_some() {
+            let locking = self.database().locked_rows(&plan.analyzed, self.request(parameters));
+            return Ok(Started::Complete { rows: locking.await?, reads: Vec::new() });
+        }
         if let Some(mut reader) = self.reader(plan, options) {
             let running = Box::pin(local::execute(&plan.analyzed, parameters, self, &mut *reader));
             let memory = Arc::new(self.account.reservation());
@@ -58,6 +62,9 @@ impl Execution<'_> {
         analyzes: bool,
     ) -> Result<Explanation> {
         let began = Instant::now();
+        if analyzes && plan.analyzed.locking().is_some() {
+            self.database().locked_rows(&plan.analyzed, self.request(parameters)).await?;
+        }
         let reader = self.reader(plan, options);
         let describing = local::explain(&plan.analyzed, parameters, self, reader, analyzes);
         let memory = Arc::new(self.account.reservation());

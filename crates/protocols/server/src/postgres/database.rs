@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use breccia_activity::{Source, Subject, trace};
 use breccia_node::passes::PassRequest;
-use breccia_node::{AdvisoryLocks, Consistency, Node, StatementId};
+use breccia_node::{AdvisoryLocks, Consistency, Node, Releasing, StatementId};
 use breccia_postgres::{
     CatalogFuture, Change, Database, Login, QueryEvent, QueryMode, QueryOptions, Results,
     StatementRecord, WriteRequest,
@@ -14,22 +14,22 @@ use breccia_postgres::{
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::reading::Reader;
 use breccia_postgres_dialect::write::{Isolation, Outcome, Written};
-use breccia_postgres_dialect::{Catalog, Translation, UserTable};
-use breccia_postgres_values::{Error, Result, SqlState, Type};
+use breccia_postgres_dialect::{Analyzed, Catalog, Translation, UserTable};
+use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 use breccia_resources::memory::Account;
 use breccia_sql::postgres::{Event, Mode, error_of};
 use breccia_sql::{Asked, Report, Sql};
-use breccia_statements::{Request, Statements, Transaction, open_reader};
+use breccia_statements::{Request, Statements, Transaction, error_of_lock, open_reader};
 use breccia_types::connection::{Connections, Signal};
 use breccia_types::lock::LockCall;
 use breccia_types::reduce::{Gaps, Misfits};
 use breccia_types::{RequestError, RequestId, Right, User};
-use futures::future::{BoxFuture, Either, TryFutureExt, ready};
+use futures::future::{BoxFuture, Either, FutureExt, TryFutureExt, join_all, ready};
 use futures::stream::StreamExt;
 use parking_lot::Mutex;
 
 use super::catalogs::Catalogs;
-use super::locks::{error_of_lock, fenced};
+use super::locks::fenced;
 use super::revocation::RevocationCheck;
 
 pub(crate) struct NodeDatabase {
@@ -45,6 +45,8 @@ pub(crate) struct NodeDatabase {
     statements: Statements,
     transaction: Mutex<Option<Arc<Transaction>>>,
     locks: AdvisoryLocks,
+    /// The releases of row locks that the client has not waited for yet.
+    releases: Mutex<Vec<Releasing>>,
     /// When the current statement began to take a lock and, unless it failed, when it got it.
     lock_wait: Mutex<Option<(Instant, Option<Instant>)>>,
     id: Option<StatementId>,
@@ -72,6 +74,7 @@ impl NodeDatabase {
             statements: Statements::new(node.clone(), sql),
             transaction: Mutex::default(),
             locks: AdvisoryLocks::new(&node),
+            releases: Mutex::default(),
             lock_wait: Mutex::default(),
             id: None,
             pass: None,
@@ -296,6 +299,32 @@ impl Database for NodeDatabase {
         open_reader(node, tables, self.transaction().as_deref(), options.allows_partial)
     }
 
+    fn locked_rows<'a>(
+        &'a self,
+        query: &'a Arc<Analyzed>,
+        request: WriteRequest<'a>,
+    ) -> BoxFuture<'a, Result<Vec<Vec<Value>>>> {
+        Box::pin(async move {
+            let transaction = self.transaction();
+            self.statements
+                .locked_rows(query, self.request_in(transaction.as_ref(), request)?)
+                .await
+        })
+    }
+
+    fn release_rows(&self, mark: u64) {
+        if let Some(transaction) = self.transaction() {
+            transaction.release_after(mark);
+            self.releases.lock().append(&mut transaction.take_releases());
+        }
+    }
+
+    fn releases(&self) -> Option<BoxFuture<'static, ()>> {
+        let releases = std::mem::take(&mut *self.releases.lock());
+        (!releases.is_empty())
+            .then(|| join_all(releases.into_iter().map(Releasing::done)).map(drop).boxed())
+    }
+
     fn write<'a>(
         &'a self,
         change: Change<'a>,
@@ -316,6 +345,11 @@ impl Database for NodeDatabase {
         request: WriteRequest<'a>,
     ) -> BoxFuture<'a, Result<Defined>> {
         Box::pin(async move {
+            if syntax.is_lock() {
+                let transaction = self.transaction();
+                let request = self.request_in(transaction.as_ref(), request)?;
+                return Box::pin(self.statements.define(syntax, types, request)).await;
+            }
             // A lease omits changes that are committed but not yet acknowledged.
             let catalog = self.node.catalog();
             catalog.refresh_tables().await.map_err(tables_unavailable)?;
@@ -367,13 +401,15 @@ impl Database for NodeDatabase {
     }
 
     fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {
+        self.release_rows(mark);
         self.transaction().map_or(Ok(Vec::new()), |it| it.roll_back_to(mark))
     }
 
     fn roll_back(&self) -> Vec<Error> {
-        let warnings = self.roll_back_to(0).unwrap_or_else(|error| vec![error]);
-        *self.transaction.lock() = None;
-        warnings
+        let Some(transaction) = self.transaction.lock().take() else { return Vec::new() };
+        transaction.release_all();
+        self.releases.lock().append(&mut transaction.take_releases());
+        transaction.roll_back_to(0).unwrap_or_else(|error| vec![error])
     }
 
     fn commit<'a>(&'a self, request: WriteRequest<'a>) -> BoxFuture<'a, Result<()>> {

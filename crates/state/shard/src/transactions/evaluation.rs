@@ -7,7 +7,8 @@ mod unique;
 use std::collections::HashMap;
 
 use breccia_store::{StoreError, StoredRow, Transaction};
-use breccia_types::edit::{Changed, Edit, Guard, Report};
+use breccia_types::condition::RowTag;
+use breccia_types::edit::{Changed, Edit, Guard, IfPresent, Report};
 use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::limits::TRANSACTION_BYTES_MAX;
 use breccia_types::table::RowKind;
@@ -19,6 +20,7 @@ use self::sorted::SortedEdits;
 use self::unique::Values;
 use super::{PlacedStep, Reply};
 use crate::edits::{Editor, Effect, LastAction, check_returned};
+use crate::kv::condition::tag_of;
 use crate::typed::{Checked, Enforcer};
 use crate::unique::UNCLAIMED;
 
@@ -139,7 +141,11 @@ impl Evaluation {
         if matches!(&edit.guard, Guard::Value(expected) if *expected != old) {
             return Err(Stop::Guard);
         }
-        if matches!(edit.guard, Guard::Holds(_) | Guard::Lacks(_) | Guard::Tag(_)) {
+        if let Guard::Tag(tag) = edit.guard
+            && edit.action.if_present != IfPresent::Skip
+        {
+            check_tag(transaction, edit, tag)?;
+        } else if matches!(edit.guard, Guard::Holds(_) | Guard::Lacks(_) | Guard::Tag(_)) {
             self.guard_unique(transaction, typed, edit, old.as_deref())?;
             return Ok(Step::Check { table, key: id.key, expected: None });
         }
@@ -198,6 +204,12 @@ impl Evaluation {
         self.changed.push(changed);
         check_returned(self.returned_bytes, &edit.key)
     }
+}
+
+fn check_tag(transaction: &Transaction<'_>, edit: &Edit, tag: RowTag) -> Result<(), Stop> {
+    let stored = transaction.get_with_version(edit.table, &edit.key).map_err(Stop::Store)?;
+    let found = stored.and_then(|row| tag_of(edit.table.kind, &row));
+    if found == Some(tag) { Ok(()) } else { Err(Stop::Guard) }
 }
 
 /// Returns the expiry of an edited row. Only the rows of plain tables have one of their own.

@@ -1,10 +1,10 @@
 //! The rows of `pg_stat_activity` and `pg_locks`.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
 use breccia_postgres_values::{Result, Timestamp, meter};
 use breccia_types::connection::{Connection, ConnectionState};
-use breccia_types::lock::{Lock, LockMode};
+use breccia_types::lock::{Lock, LockKind, LockMode};
 
 use crate::catalog::role::Role;
 use crate::catalog::rows::Builder;
@@ -13,10 +13,10 @@ use crate::catalog::{Scope, oids};
 pub(super) fn fill(scope: &Scope<'_>, rows: &mut Builder<'_>) -> Result<()> {
     let connections = scope.session.connections()?;
     let waiters = connections.locks.iter().filter(|lock| !lock.is_granted);
-    let waiters = HashSet::<i32>::from_iter(waiters.map(|lock| lock.process_id));
+    let waiters = HashMap::<_, _>::from_iter(waiters.map(|lock| (lock.process_id, lock)));
     for connection in &connections.open {
         meter::retain(connection.statement.as_ref().map_or(0, String::len))?;
-        describe(scope, connection, waiters.contains(&connection.process_id), rows);
+        describe(scope, connection, waiters.get(&connection.process_id).copied(), rows);
         rows.check_size(usize::MAX)?;
     }
     // An error would make the view useless just when a node has failed.
@@ -34,20 +34,25 @@ pub(super) fn find(scope: &Scope<'_>, pid: i64, rows: &mut Builder<'_>) -> Resul
     let found =
         connections.open.iter().skip(first).take_while(|it| i64::from(it.process_id) == pid);
     let waits =
-        connections.locks.iter().any(|it| !it.is_granted && i64::from(it.process_id) == pid);
+        connections.locks.iter().find(|it| !it.is_granted && i64::from(it.process_id) == pid);
     found.for_each(|connection| describe(scope, connection, waits, rows));
     Ok(())
 }
 
-/// Adds the advisory locks, or only those of a `pid`.
+/// Adds the locks, or only those of a `pid`.
 pub(super) fn locks(scope: &Scope<'_>, pid: Option<i64>, rows: &mut Builder<'_>) -> Result<()> {
     let connections = scope.session.connections()?;
     let is_wanted = |lock: &&Lock| pid.is_none_or(|pid| i64::from(lock.process_id) == pid);
     for lock in connections.locks.iter().filter(is_wanted) {
         let [a, b, c, d, low @ ..] = lock.key.bits.to_be_bytes();
-        rows.row().set("locktype", "advisory").set("database", oids::DATABASE);
-        rows.set("classid", u32::from_be_bytes([a, b, c, d])).set("objid", u32::from_be_bytes(low));
-        rows.set("objsubid", 1 + i32::from(lock.key.is_pair)).set("pid", lock.process_id);
+        let (high, low) = (u32::from_be_bytes([a, b, c, d]), u32::from_be_bytes(low));
+        rows.row().set("locktype", type_of(lock)).set("pid", lock.process_id);
+        if lock.key.kind == LockKind::Transaction {
+            rows.set("transactionid", low);
+        } else {
+            rows.set("database", oids::DATABASE).set("classid", high).set("objid", low);
+            rows.set("objsubid", 1 + i32::from(lock.key.kind == LockKind::Pair));
+        }
         rows.set("mode", if lock.mode == LockMode::Shared { "ShareLock" } else { "ExclusiveLock" });
         rows.set("granted", lock.is_granted).set("fastpath", false);
         rows.set("waitstart", time((!lock.is_granted).then_some(lock.since)));
@@ -56,11 +61,20 @@ pub(super) fn locks(scope: &Scope<'_>, pid: Option<i64>, rows: &mut Builder<'_>)
     Ok(())
 }
 
+fn type_of(lock: &Lock) -> &'static str {
+    if lock.key.kind == LockKind::Transaction { "transactionid" } else { "advisory" }
+}
+
 fn time(at: Option<breccia_types::Timestamp>) -> Option<Timestamp> {
     Timestamp::from_unix(at?.as_micros()).ok()
 }
 
-fn describe(scope: &Scope<'_>, connection: &Connection, awaits_lock: bool, rows: &mut Builder<'_>) {
+fn describe(
+    scope: &Scope<'_>,
+    connection: &Connection,
+    awaited: Option<&Lock>,
+    rows: &mut Builder<'_>,
+) {
     let role = Role::named(scope.session, &connection.user);
     rows.row().set("datid", oids::DATABASE).set("datname", connection.database.as_str());
     rows.set("pid", connection.process_id).set("backend_type", "client backend");
@@ -76,7 +90,7 @@ fn describe(scope: &Scope<'_>, connection: &Connection, awaits_lock: bool, rows:
     rows.set("state", connection.state.name());
     if connection.state != ConnectionState::Active {
         rows.set("wait_event_type", "Client").set("wait_event", "ClientRead");
-    } else if awaits_lock {
-        rows.set("wait_event_type", "Lock").set("wait_event", "advisory");
+    } else if let Some(lock) = awaited {
+        rows.set("wait_event_type", "Lock").set("wait_event", type_of(lock));
     }
 }

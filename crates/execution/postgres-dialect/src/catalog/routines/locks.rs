@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use breccia_postgres_values::{Call, Pattern as P, Result, Type, Value};
 use breccia_types::lock::LockMode::{Exclusive, Shared};
-use breccia_types::lock::{LockCall, LockKey, LockMode};
+use breccia_types::lock::{LockCall, LockKey, LockKind, LockMode};
 
 use super::{Function, Implementation, NO_ARGUMENTS, Overloads, function};
 use crate::catalog::Scope;
@@ -39,9 +39,9 @@ fn key_of(call: &Call<'_>) -> Result<LockKey> {
     Ok(match call.values.get(1) {
         Some(second) => {
             let low = second.int()?.cast_unsigned() & u64::from(u32::MAX);
-            LockKey { bits: (first << u32::BITS) | low, is_pair: true }
+            LockKey { bits: (first << u32::BITS) | low, kind: LockKind::Pair }
         }
-        None => LockKey { bits: first, is_pair: false },
+        None => LockKey { bits: first, kind: LockKind::Number },
     })
 }
 

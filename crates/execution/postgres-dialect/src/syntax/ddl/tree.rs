@@ -2,6 +2,7 @@
 
 use breccia_postgres_values::Type;
 use breccia_schema::{Identity, IdentityKind};
+use breccia_types::lock::TableMode;
 
 use crate::QuerySyntax;
 use crate::syntax::ast::{Name, Node, TypeName};
@@ -16,6 +17,7 @@ pub(crate) enum Statement {
     SetValue { name: Name, value: i64, is_called: bool },
     DropTables { names: Vec<Name>, if_exists: bool },
     Truncate { names: Vec<Name>, restarts_identities: bool },
+    Lock { names: Vec<Name>, mode: TableMode, waits: bool },
     CreateIndex(CreateIndex),
     RenameIndex { name: Name, if_exists: bool, to: String },
     DropIndexes { names: Vec<Name>, if_exists: bool, is_concurrent: bool },

@@ -4,8 +4,7 @@ use breccia_store::{StoredRow, Transaction};
 use breccia_types::edit::{Edit, Guard, IfPresent, UniqueValue};
 use breccia_types::kv::{Expiry, KvWrite};
 
-use super::{Evaluation, RowId, Stop};
-use crate::kv::condition::tag_of;
+use super::{Evaluation, RowId, Stop, check_tag};
 use crate::typed::{Enforcer, RowCodec};
 
 /// The unique values of a row that the transaction writes.
@@ -85,10 +84,7 @@ impl Evaluation {
         let holds = match edit.guard {
             Guard::Holds(value) => has(value),
             Guard::Lacks(value) => !has(value),
-            Guard::Tag(tag) => {
-                let stored = transaction.get_with_version(*table, key).map_err(Stop::Store)?;
-                stored.and_then(|row| tag_of(table.kind, &row)) == Some(tag)
-            }
+            Guard::Tag(tag) => check_tag(transaction, edit, tag).map(|()| true)?,
             _ => true,
         };
         match edit.guard {

@@ -1,0 +1,293 @@
+//! Runs the queries that have a locking clause, such as `for update`.
+//!
+//! A query finds candidates, and then locks their rows. If one has changed in between, the query
+//! runs again and keeps its locks, so it ends up with the newest rows.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use breccia_postgres_dialect::Analyzed;
+use breccia_postgres_dialect::locking::{LockedTable, LockingQuery, Patience};
+use breccia_postgres_dialect::write::{Isolation, outdated};
+use breccia_postgres_values::{Error, Result, SqlState, Value};
+use breccia_resources::memory::Reservation;
+use breccia_types::limits::TRANSACTION_COMMANDS_MAX;
+use breccia_types::lock::RowMode;
+use breccia_types::{Table, TableId};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, StreamExt, TryStreamExt};
+
+use crate::errors::definite;
+use crate::load::Batches;
+use crate::queries::row_bytes;
+use crate::request::grow;
+use crate::transaction::{conflict, outgrown};
+use crate::write::{RowDecoder, bytes_of, check_result};
+use crate::{Request, Statements, Transaction};
+
+/// The number of candidates that `skip locked` reads at first, and the factor for each further try.
+const WINDOW_MIN: usize = 16;
+const WINDOW_GROWTH: usize = 4;
+
+type Rows = Vec<Vec<Value>>;
+
+/// One execution of a [`LockingQuery`].
+struct Search<'a> {
+    statements: &'a Statements,
+    query: &'a LockingQuery,
+    /// The stored table for each of the query's locked tables.
+    tables: Vec<Arc<Table>>,
+    transaction: &'a Transaction,
+    request: Request<'a>,
+    stamp: u64,
+}
+
+/// The relation of a candidate to its rows, once they have been requested.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Locked,
+    Skipped,
+    /// A row is locked, but is no longer the one from which the candidate was computed.
+    Changed,
+}
+
+impl Statements {
+    /// Returns the rows of a query that has locking clauses. Without a transaction, the locks end
+    /// at once.
+    ///
+    /// # Errors
+    /// Any error of the query, 55P03, 40P01, or 40001 above `read committed`.
+    pub fn locked_rows<'a>(
+        &'a self,
+        analyzed: &'a Arc<Analyzed>,
+        request: Request<'a>,
+    ) -> BoxFuture<'a, Result<Rows>> {
+        Box::pin(request.context().scope(async move {
+            self.sql.check_available().await?;
+            let own = self.within(request);
+            let statements = own.as_deref().unwrap_or(self);
+            let batches = statements.lock_and_read(Arc::clone(analyzed), request).await?;
+            collect(batches, &request.account.reservation()).await
+        }))
+    }
+
+    pub(crate) fn lock_and_read<'s, 'a: 's>(
+        &'s self,
+        mut analyzed: Arc<Analyzed>,
+        request: Request<'a>,
+    ) -> BoxFuture<'s, Result<Batches<'a>>> {
+        Box::pin(async move {
+            let own = request
+                .transaction
+                .is_none()
+                .then(|| self.begin(Isolation::ReadCommitted, request.account));
+            let locking = Request { transaction: request.transaction.or(own.as_ref()), ..request };
+            let outermost = request.interruptible(self.lock_all(&mut analyzed, locking)).await;
+            if let Some(own) = &own {
+                own.locks.release_all(false).done().await;
+            }
+            match outermost? {
+                Some(rows) => Ok(stream::iter((!rows.is_empty()).then_some(Ok(rows))).boxed()),
+                None => self.read(&analyzed, request).await,
+            }
+        })
+    }
+
+    /// Replaces the subqueries that lock with their rows. Returns those of the whole query, if
+    /// that locks too.
+    async fn lock_all(
+        &self,
+        analyzed: &mut Arc<Analyzed>,
+        request: Request<'_>,
+    ) -> Result<Option<Rows>> {
+        let parameters = request.parameters.len();
+        while analyzed.locking().is_some() {
+            let whole = Arc::clone(analyzed);
+            let query = match whole.knows_next_locking() {
+                true => whole.next_locking(parameters)?,
+                false => request.compute(move |_, _| whole.next_locking(parameters)).await?,
+            };
+            let rows = Search::new(self, &query, request).await?.run().await?;
+            if query.is_outermost {
+                return Ok(Some(rows));
+            }
+            let whole = Arc::clone(analyzed);
+            let filling =
+                request.compute(move |_, _| Ok(whole.with_locked_rows(&query.locking, &rows)));
+            *analyzed = Arc::new(filling.await?);
+        }
+        Ok(None)
+    }
+}
+
+impl<'a> Search<'a> {
+    async fn new(
+        statements: &'a Statements,
+        query: &'a LockingQuery,
+        request: Request<'a>,
+    ) -> Result<Self> {
+        let transaction = request.transaction.ok_or_else(|| Error::internal("no transaction"))?;
+        let mut tables = Vec::new();
+        for LockedTable { table: described, .. } in &query.locking.tables {
+            let table = statements.node.table(&described.name).await.map_err(definite)?;
+            if table.id.get() != described.id {
+                return Err(outdated());
+            }
+            statements.check_lockable(&table)?;
+            statements.check_may_write(&table.name)?;
+            tables.push(table);
+        }
+        Ok(Self { statements, query, tables, transaction, request, stamp: transaction.tick() })
+    }
+
+    async fn run(&self) -> Result<Rows> {
+        let mut window = WINDOW_MIN;
+        let (mut rows, offset) = loop {
+            let memory = self.request.account.reservation();
+            let candidates = self.candidates(window, &memory).await?;
+            let is_cut = self.query.leaves_limit && candidates.len() >= window;
+            let (limit, offset) = self.counts(candidates.first())?;
+            let wanted = limit.saturating_add(offset);
+            if !(is_cut && wanted > window) {
+                match self.lock(candidates, wanted).await? {
+                    Some(rows) if rows.len() >= wanted || !is_cut => break (rows, offset),
+                    Some(_) => {}
+                    None => continue,
+                }
+            }
+            window = window.max(wanted.min(TRANSACTION_COMMANDS_MAX)).saturating_mul(WINDOW_GROWTH);
+        };
+        let mut kept = HashSet::<(TableId, Bytes)>::new();
+        for row in &rows {
+            for (at, table) in self.tables.iter().enumerate() {
+                kept.insert((table.id, self.key_of(row, at)?));
+            }
+        }
+        let keeps = |table, key: &Bytes| kept.contains(&(table, key.clone()));
+        self.transaction.locks.release_from(self.stamp, keeps).done().await;
+        rows.drain(..offset.min(rows.len()));
+        rows.iter_mut().for_each(|row| row.truncate(self.query.width));
+        Ok(rows)
+    }
+
+    async fn candidates(&self, window: usize, memory: &Reservation) -> Result<Rows> {
+        let mut parameters = Arc::clone(self.request.parameters);
+        if self.query.leaves_limit {
+            let window = window.min(TRANSACTION_COMMANDS_MAX + 1);
+            let window = Value::Int(window.try_into().map_err(Error::internal)?);
+            parameters = parameters.iter().cloned().chain([window]).collect();
+        }
+        let request = Request { parameters: &parameters, ..self.request };
+        collect(self.statements.read(&self.query.candidates, request).await?, memory).await
+    }
+
+    /// Returns the limit and the offset that are left to apply.
+    fn counts(&self, candidate: Option<&Vec<Value>>) -> Result<(usize, usize)> {
+        let counts = candidate.filter(|_| self.query.leaves_limit).and_then(|it| it.last_chunk());
+        let Some([limit, offset]) = counts else { return Ok((usize::MAX, 0)) };
+        let count = |value: &Value, absent, clause, state| match value {
+            Value::Null => Ok(absent),
+            value => usize::try_from(value.int()?)
+                .map_err(|_| Error::new(state, format!("{clause} must not be negative"))),
+        };
+        Ok((
+            count(limit, usize::MAX, "LIMIT", SqlState::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE)?,
+            count(offset, 0, "OFFSET", SqlState::INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE)?,
+        ))
+    }
+
+    /// Locks candidates in their order until it has enough. Returns `None` if one has changed.
+    async fn lock(&self, candidates: Rows, wanted: usize) -> Result<Option<Rows>> {
+        let mut candidates = candidates.into_iter();
+        let mut verdicts = Vec::from_iter(self.tables.iter().map(|_| BTreeMap::new()));
+        let mut locked = Vec::new();
+        while locked.len() < wanted && candidates.len() > 0 {
+            let mut batch = Vec::from_iter(candidates.by_ref().take(wanted - locked.len()));
+            for (at, verdicts) in verdicts.iter_mut().enumerate() {
+                self.lock_in_table(at, &batch, verdicts).await?;
+                if verdicts.values().any(|verdict| *verdict == Verdict::Changed) {
+                    return Ok(None);
+                }
+                let verdict = |row: &Vec<Value>| verdicts.get(&self.key_of(row, at).ok()?).copied();
+                batch.retain(|row| verdict(row) == Some(Verdict::Locked));
+            }
+            locked.append(&mut batch);
+        }
+        Ok(Some(locked))
+    }
+
+    /// Adds the verdicts on the rows that some candidates have in the locked table at a position.
+    async fn lock_in_table(
+        &self,
+        at: usize,
+        batch: &[Vec<Value>],
+        verdicts: &mut BTreeMap<Bytes, Verdict>,
+    ) -> Result<()> {
+        let Some((table, locked)) = self.tables.get(at).zip(self.query.locking.tables.get(at))
+        else {
+            return Ok(());
+        };
+        let (mut wishes, mut shown) = (Vec::new(), Vec::new());
+        for row in batch {
+            let key = self.key_of(row, at)?;
+            if verdicts.contains_key(&key) {
+                continue;
+            }
+            verdicts.insert(key.clone(), Verdict::Locked);
+            if self.transaction.needs_lock(table.id, &key, locked.mode) {
+                wishes.push((key, locked.mode));
+                shown.push(bytes_of(row.get(self.query.width + 2 * at + 1))?);
+            }
+        }
+        let options = self.request.lock_options(self.stamp);
+        let waits = locked.patience == Patience::Wait;
+        let results = self.transaction.lock_selected(table, &wishes, options, waits).await?;
+        let mut decoder = RowDecoder::new(&locked.table);
+        for (((key, mode), shown), result) in wishes.into_iter().zip(shown).zip(results) {
+            let is_current = match &result.row {
+                _ if self.transaction.has_row(table.id, &key) => true,
+                None => false,
+                Some(row) => {
+                    row.value == shown
+                        || mode == RowMode::KeyShare
+                        || decoder.shows(table, row, &shown)
+                }
+            };
+            let verdict = match locked.patience {
+                Patience::NoWait if !result.is_granted => {
+                    let message =
+                        format!("could not obtain lock on row in relation \"{}\"", table.name);
+                    return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
+                }
+                _ if !result.is_granted => Verdict::Skipped,
+                _ if is_current => Verdict::Locked,
+                _ if self.transaction.has_snapshot() => {
+                    return Err(conflict("a concurrent update"));
+                }
+                // Its writer held it while this query ran.
+                Patience::Skip => Verdict::Skipped,
+                Patience::Wait | Patience::NoWait => Verdict::Changed,
+            };
+            verdicts.insert(key, verdict);
+        }
+        Ok(())
+    }
+
+    fn key_of(&self, candidate: &[Value], at: usize) -> Result<Bytes> {
+        bytes_of(candidate.get(self.query.width + 2 * at))
+    }
+}
+
+async fn collect(mut batches: Batches<'_>, memory: &Reservation) -> Result<Rows> {
+    let mut rows = Vec::new();
+    while let Some(mut batch) = batches.try_next().await? {
+        grow(memory, batch.iter().map(|row| row_bytes(row)).sum()).await?;
+        check_result(memory.bytes())?;
+        rows.append(&mut batch);
+        if rows.len() > TRANSACTION_COMMANDS_MAX {
+            return Err(outgrown());
+        }
+    }
+    Ok(rows)
+}

@@ -1,0 +1,272 @@
+//! Locks the rows, unique values and tables that a transaction's statements use.
+
+use std::sync::Arc;
+
+use breccia_node::{LockError, LockOptions, LockedRow, Releasing};
+use breccia_postgres_dialect::write::Isolation;
+use breccia_postgres_values::{Error, SqlState};
+use breccia_schema::{Key, UniqueValue};
+use breccia_shard::unique::{ENTRIES, EntryId, Location};
+use breccia_types::edit::{Edit, IfAbsent, IfPresent};
+use breccia_types::kv::Row;
+use breccia_types::lock::{RowMode, TableMode};
+use breccia_types::{RequestError, Right, Table, TableId, TableKind};
+use bytes::Bytes;
+
+use super::commit::{conflict, placeholder};
+use super::statement::{failed_read, rejection};
+use super::trial::Trial;
+use super::{Transaction, outgrown};
+use crate::errors::{definite, error_of_lock};
+use crate::{Request, Statements};
+
+type Result<T, E = RequestError> = std::result::Result<T, E>;
+
+impl Statements {
+    /// Runs `lock table`.
+    pub(crate) async fn lock_tables(
+        &self,
+        names: &[String],
+        (mode, waits): (TableMode, bool),
+        request: Request<'_>,
+    ) -> Result<(), Error> {
+        let Some(transaction) = request.transaction else {
+            let message = "LOCK TABLE can only be used in transaction blocks";
+            return Err(Error::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+        };
+        let right = if mode == TableMode::AccessShare { Right::Read } else { Right::Write };
+        for name in names {
+            self.node.access().check_right_on(right, name).map_err(definite)?;
+            let table = self.node.table(name).await.map_err(definite)?;
+            // This mode only waits for another one, which such a table cannot have.
+            let lockable = self.node.transactions().check_table(&table).map_err(definite);
+            if transaction.is_private(table.id)
+                || (mode == TableMode::AccessShare && lockable.is_err())
+            {
+                continue;
+            }
+            lockable?;
+            let options = request.lock_options(transaction.tick());
+            let locking = transaction.locks.lock_table(table.to_ref(), mode, options, waits);
+            if !request.interruptible(async { locking.await.map_err(error_of_lock) }).await? {
+                let message = format!("could not obtain lock on relation \"{name}\"");
+                return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless a locking clause can name a table.
+    pub(crate) fn check_lockable(&self, table: &Table) -> Result<(), Error> {
+        if matches!(table.options.kind, TableKind::Plain | TableKind::Versioned)
+            && self.node.transactions().check_table(table).is_ok()
+        {
+            return Ok(());
+        }
+        Err(Error::unsupported(format!("locking the rows of \"{}\"", table.name))
+            .with_detail("Queries cannot lock the rows of monoid, Redis or service tables."))
+    }
+}
+
+impl Transaction {
+    /// Releases the locks that were taken after a mark, ahead of the rollback to it.
+    pub fn release_after(&self, mark: u64) {
+        self.keep_releasing(self.locks.release_from(mark + 1, |_, _| false));
+    }
+
+    /// Releases all locks of a transaction that has been rolled back.
+    pub fn release_all(&self) {
+        self.keep_releasing(self.locks.release_all(false));
+    }
+
+    /// Returns the releases that have begun since the last call.
+    #[must_use]
+    pub fn take_releases(&self) -> Vec<Releasing> {
+        std::mem::take(&mut self.buffer.lock().releases)
+    }
+
+    fn keep_releasing(&self, releasing: Releasing) {
+        if !releasing.is_empty() {
+            self.buffer.lock().releases.push(releasing);
+        }
+    }
+
+    /// Whether the transaction has written a row.
+    pub(crate) fn has_row(&self, table: TableId, key: &[u8]) -> bool {
+        self.buffer.lock().overlay.get(table, key).is_some()
+    }
+
+    /// No other transaction can find a row that this one has inserted, or that is in its own table.
+    pub(crate) fn needs_lock(&self, table: TableId, key: &Bytes, mode: RowMode) -> bool {
+        let is_inserted = || {
+            let buffer = self.buffer.lock();
+            buffer
+                .logs
+                .get(&table)
+                .and_then(|log| log.latest(key))
+                .is_some_and(|it| it.stored.is_none())
+        };
+        !(self.locks.holds(table, key, mode) || is_inserted() || self.is_private(table))
+    }
+
+    /// Locks rows that a query has found, and returns their latest values.
+    pub(crate) async fn lock_selected(
+        &self,
+        table: &Arc<Table>,
+        rows: &[(Bytes, RowMode)],
+        options: LockOptions,
+        waits: bool,
+    ) -> Result<Vec<LockedRow>, Error> {
+        if rows.is_empty() {
+            return Ok(Vec::new());
+        }
+        let action = Arc::default();
+        let edits =
+            Vec::from_iter(rows.iter().map(|(key, _)| placeholder(table, key.clone(), &action)));
+        self.node.transactions().admit(table, &edits).await.map_err(definite)?;
+        let options = LockOptions { reads: true, ..options };
+        let locked =
+            self.lock_rows(table, rows, options, &mut |_, _| waits).await.map_err(|error| {
+                match error {
+                    RequestError::TransactionTooLarge { .. } => outgrown(),
+                    RequestError::TableDropped { .. } => conflict("a concurrent change to a table"),
+                    error => definite(error),
+                }
+            })?;
+        self.reserve(0).await.map(|()| locked)
+    }
+
+    /// Locks the rows of edits, and returns the committed row for each one that is not buffered.
+    pub(super) async fn lock_edited(
+        &self,
+        table: &Arc<Table>,
+        edits: &[Edit],
+        trial: &mut Trial,
+    ) -> Result<Vec<Option<Row>>> {
+        let is_generated = edits.iter().all(|edit| edit.action.if_present == IfPresent::Fail)
+            && trial.codec.as_ref().is_some_and(|it| matches!(it.schema().key, Key::Generated));
+        let is_private = self.is_private(table.id);
+        let is_open = |(_, edit): &(usize, &Edit)| {
+            !self.has_row(table.id, &edit.key)
+                || self.needs_lock(table.id, &edit.key, mode_of(edit))
+        };
+        let open = Vec::from_iter(edits.iter().enumerate().filter(is_open));
+        let mut visible = None;
+        if !is_generated && (is_private || self.has_snapshot()) {
+            let keys = Vec::from_iter(open.iter().map(|(_, edit)| edit.key.clone()));
+            visible = Some(self.fetch(table, &keys).await?);
+        }
+        let found = if is_private {
+            visible.unwrap_or_default()
+        } else {
+            let options = LockOptions { reads: !is_generated, ..trial.options };
+            let edits = Vec::from_iter(open.iter().map(|(_, edit)| *edit));
+            self.lock_visible(table, &edits, visible, (trial, options)).await?
+        };
+        let mut committed = vec![None; edits.len()];
+        for ((at, _), row) in open.into_iter().zip(found) {
+            if let Some(place) = committed.get_mut(at) {
+                *place = row;
+            }
+        }
+        Ok(committed)
+    }
+
+    /// `visible` has the rows of the snapshot, if there is one. As in PostgreSQL, an edit does not
+    /// wait for a row that it would leave unchanged.
+    async fn lock_visible(
+        &self,
+        table: &Arc<Table>,
+        edits: &[&Edit],
+        visible: Option<Vec<Option<Row>>>,
+        (trial, options): (&mut Trial, LockOptions),
+    ) -> Result<Vec<Option<Row>>> {
+        let mut matters = |at: usize, latest: Option<&Row>| {
+            let row = visible.as_ref().map_or(latest, |rows| rows.get(at)?.as_ref());
+            edits
+                .get(at)
+                .is_none_or(|it| self.has_row(table.id, &it.key) || trial.may_change(it, row))
+        };
+        let rows = Vec::from_iter(edits.iter().map(|edit| (edit.key.clone(), mode_of(edit))));
+        let locked = self.lock_rows(table, &rows, options, &mut matters).await?;
+        let mut rows = Vec::from_iter(locked.into_iter().map(|it| it.row));
+        let pairs = rows.iter_mut().zip(visible.iter().flatten()).zip(edits);
+        for (at, ((latest, visible), edit)) in pairs.enumerate() {
+            let is_duplicate = edit.action.if_present == IfPresent::Fail
+                && latest.is_some()
+                && (visible.is_some() || self.isolation != Isolation::Serializable);
+            if is_duplicate
+                || latest.as_ref().map(|it| &it.value) == visible.as_ref().map(|it| &it.value)
+            {
+                continue;
+            }
+            if matters(at, None) {
+                return Err(rejection(conflict("a concurrent update")));
+            }
+            latest.clone_from(visible);
+        }
+        Ok(rows)
+    }
+
+    /// Waits for the other transactions that take or give up these unique values.
+    pub(super) async fn lock_values(
+        &self,
+        table: TableId,
+        values: &[UniqueValue],
+        options: LockOptions,
+    ) -> Result<()> {
+        let entries = values.iter().map(|&value| (EntryId { table, value }.key(), RowMode::Update));
+        let is_needed =
+            |(key, mode): &(Bytes, RowMode)| !self.locks.holds(ENTRIES.table.id, key, *mode);
+        let entries = Vec::from_iter(entries.filter(is_needed));
+        if entries.is_empty() || self.is_private(table) {
+            return Ok(());
+        }
+        self.locks
+            .lock_rows(ENTRIES, &entries, options, &mut |_, _| true)
+            .await
+            .map(drop)
+            .map_err(failed_lock)
+    }
+
+    /// Waits for the holders of `for key share` on rows whose unique values have changed.
+    pub(super) async fn lock_rekeyed(
+        &self,
+        table: &Arc<Table>,
+        keys: &[Bytes],
+        options: LockOptions,
+    ) -> Result<()> {
+        let keys = keys.iter().filter(|key| self.needs_lock(table.id, key, RowMode::Delete));
+        let rows = Vec::from_iter(keys.map(|key| (key.clone(), RowMode::Delete)));
+        self.lock_rows(table, &rows, options, &mut |_, _| true).await.map(drop)
+    }
+
+    async fn lock_rows(
+        &self,
+        table: &Arc<Table>,
+        rows: &[(Bytes, RowMode)],
+        options: LockOptions,
+        waits: &mut (dyn FnMut(usize, Option<&Row>) -> bool + Send),
+    ) -> Result<Vec<LockedRow>> {
+        self.buffer.lock().locked_tables.entry(table.id).or_insert_with(|| Arc::clone(table));
+        let location = Location { table: table.to_ref(), partition: table.options.partition };
+        self.locks.lock_rows(location, rows, options, waits).await.map_err(failed_lock)
+    }
+}
+
+pub(super) fn mode_of(edit: &Edit) -> RowMode {
+    match (edit.action.if_absent, edit.action.if_present) {
+        (IfAbsent::Insert, IfPresent::Fail | IfPresent::Skip) => RowMode::Insert,
+        (_, IfPresent::Delete) => RowMode::Delete,
+        (IfAbsent::Insert, _) => RowMode::Upsert,
+        (IfAbsent::Skip, _) => RowMode::Write,
+    }
+}
+
+fn failed_lock(error: LockError) -> RequestError {
+    match error {
+        LockError::Request(error @ RequestError::TransactionTooLarge { .. }) => error,
+        LockError::Request(error) => failed_read(error),
+        error => rejection(error_of_lock(error)),
+    }
+}

@@ -1,0 +1,303 @@
+//! The messages about row locks, and their encoding. None of them is stored.
+
+use breccia_types::lock::{RowMode, TableMode, TableModes};
+use breccia_types::table::TableRef;
+use breccia_types::wire::{DecodeError, Reader, Writer};
+use breccia_types::{Command, NodeId, ServiceId, Slot, TableId};
+use bytes::Bytes;
+
+use super::SERVICE_ID;
+
+const LOCK: u8 = 1;
+const RELEASE: u8 = 2;
+
+const EXEMPT: u8 = 1;
+const IMPATIENT: u8 = 2;
+const HOLDER: u8 = 3;
+
+/// An open transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Owner {
+    pub(crate) node: NodeId,
+    pub(crate) id: u64,
+}
+
+/// Identifies a state of an owner's locks in one shard, so that their loss is noticed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Token {
+    pub(super) id: u64,
+    /// The number of [`LockCall`]s so far.
+    pub(super) calls: u64,
+}
+
+/// One lock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Want {
+    /// Unique within the owner, so that a repeated or late message cannot affect another lock.
+    pub(crate) number: u64,
+    pub(crate) slot: Slot,
+    pub(crate) target: Target,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Target {
+    Row(Bytes, RowMode),
+    Table(TableMode),
+}
+
+/// A request to a shard's leader. Its reply is empty if the owner's locks are lost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Call {
+    /// The reply is [`Granted`].
+    Lock(LockCall),
+    /// Releases the locks with these numbers, or all.
+    Release { owner: Owner, token: Option<Token>, numbers: Option<Vec<u64>> },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LockCall {
+    pub(crate) owner: Owner,
+    /// The token of the last reply, if there has been one.
+    pub(crate) token: Option<Token>,
+    pub(crate) table: TableRef,
+    /// The modes in which the owner holds the table, in any shard.
+    pub(crate) held: TableModes,
+    pub(crate) wants: Vec<Want>,
+    /// Whether the call stops and queues at the first conflict, instead of passing over it.
+    pub(crate) waits: bool,
+    /// Whether the reply has the rows.
+    pub(crate) reads: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Granted {
+    pub(crate) token: Token,
+    /// Whether each want is granted. A call that waits omits those from its first conflict on.
+    pub(crate) wants: Vec<bool>,
+    /// The ids of the owners in the way of the first want that is not granted.
+    pub(crate) blockers: Vec<u64>,
+    /// The encoded reply to a multi-get of `wants`, or empty.
+    pub(crate) rows: Bytes,
+}
+
+/// How a command treats row locks. A plain write has no standing, and waits for them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// It is a step of a schema change, which must not wait for the transaction that makes it.
+    Exempt,
+    /// It fails instead of waiting.
+    Impatient,
+    /// It commits the rows that an owner has locked. With `releases`, that ends the locks.
+    Holder { owner: Owner, token: Token, releases: bool },
+}
+
+/// The locks that a leader passes on to its successor.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Bequest(pub(super) Vec<BequeathedPart>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct BequeathedPart {
+    pub(super) owner: Owner,
+    pub(super) token: Token,
+    pub(super) holds: Vec<(TableId, Want)>,
+}
+
+impl Target {
+    pub(crate) const fn key(&self) -> Option<&Bytes> {
+        match self {
+            Self::Row(key, _) => Some(key),
+            Self::Table(_) => None,
+        }
+    }
+
+    pub(crate) const fn table_mode(&self) -> TableMode {
+        match self {
+            Self::Row(_, mode) => mode.of_table(),
+            Self::Table(mode) => *mode,
+        }
+    }
+}
+
+impl Call {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(128);
+        let to = &mut Writer::new(&mut out);
+        match self {
+            Self::Lock(LockCall { owner, token, table, held, wants, waits, reads }) => {
+                to.put_u8(LOCK);
+                put_owner(to, *owner);
+                to.put_option(*token, put_token);
+                table.put(to);
+                to.put_u8(held.0);
+                to.put_many(wants, put_want);
+                to.put_bool(*waits);
+                to.put_bool(*reads);
+            }
+            Self::Release { owner, token, numbers } => {
+                to.put_u8(RELEASE);
+                put_owner(to, *owner);
+                to.put_option(*token, put_token);
+                to.put_option(numbers.as_deref(), put_numbers);
+            }
+        }
+        out.into()
+    }
+
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        let from = &mut Reader::new(bytes);
+        let (tag, owner) = (from.take_u8()?, take_owner(from)?);
+        let token = from.take_option(take_token)?;
+        Ok(match tag {
+            LOCK => Self::Lock(LockCall {
+                owner,
+                token,
+                table: TableRef::take(from)?,
+                held: TableModes(from.take_u8()?),
+                wants: from.take_many(1, take_want)?,
+                waits: from.take_bool()?,
+                reads: from.take_bool()?,
+            }),
+            RELEASE => Self::Release { owner, token, numbers: from.take_option(take_numbers)? },
+            tag => return Err(from.unknown("call", tag)),
+        })
+    }
+}
+
+impl Granted {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(32 + self.wants.len() + self.rows.len());
+        let to = &mut Writer::new(&mut out);
+        put_token(to, self.token);
+        to.put_many(&self.wants, |to, is_granted| to.put_bool(*is_granted));
+        put_numbers(to, &self.blockers);
+        to.put_bytes(&self.rows);
+        out.into()
+    }
+
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        let from = &mut Reader::new(bytes);
+        Ok(Self {
+            token: take_token(from)?,
+            wants: from.take_many(1, Reader::take_bool)?,
+            blockers: take_numbers(from)?,
+            rows: from.take_bytes()?,
+        })
+    }
+}
+
+impl Standing {
+    /// Returns a command from which the leader takes this standing before it logs the rest.
+    pub(crate) fn wrap(self, command: &Command) -> Command {
+        let mut out = Vec::with_capacity(48 + command.payload.len());
+        let to = &mut Writer::new(&mut out);
+        match self {
+            Self::Exempt => to.put_u8(EXEMPT),
+            Self::Impatient => to.put_u8(IMPATIENT),
+            Self::Holder { owner, token, releases } => {
+                to.put_u8(HOLDER);
+                put_owner(to, owner);
+                put_token(to, token);
+                to.put_bool(releases);
+            }
+        }
+        to.put_varint(command.service.get().into());
+        to.put_bytes(&command.payload);
+        Command { service: SERVICE_ID, request_id: command.request_id, payload: out.into() }
+    }
+
+    /// Undoes [`Standing::wrap`], if there is just one command and it has a standing.
+    pub(crate) fn take_from(commands: &mut [Command]) -> Result<Option<Self>, DecodeError> {
+        let [command @ Command { service: SERVICE_ID, .. }] = commands else { return Ok(None) };
+        let from = &mut Reader::new(command.payload.clone());
+        let standing = match from.take_u8()? {
+            EXEMPT => Self::Exempt,
+            IMPATIENT => Self::Impatient,
+            HOLDER => Self::Holder {
+                owner: take_owner(from)?,
+                token: take_token(from)?,
+                releases: from.take_bool()?,
+            },
+            tag => return Err(from.unknown("standing", tag)),
+        };
+        command.service = ServiceId::new(from.take_number()?);
+        command.payload = from.take_bytes()?;
+        Ok(Some(standing))
+    }
+}
+
+impl Bequest {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        Writer::new(&mut out).put_many(&self.0, |to, part| {
+            put_owner(to, part.owner);
+            put_token(to, part.token);
+            to.put_many(&part.holds, |to, (table, want)| {
+                to.put_varint(table.get().into());
+                put_want(to, want);
+            });
+        });
+        out
+    }
+
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        let take_hold =
+            |from: &mut Reader| Ok((TableId::new(from.take_number()?), take_want(from)?));
+        let take_part = |from: &mut Reader| {
+            let (owner, token) = (take_owner(from)?, take_token(from)?);
+            Ok(BequeathedPart { owner, token, holds: from.take_many(1, take_hold)? })
+        };
+        Reader::new(bytes).take_many(1, take_part).map(Self)
+    }
+}
+
+fn put_owner(to: &mut Writer<'_>, owner: Owner) {
+    to.put_varint(owner.node.get());
+    to.put_varint(owner.id);
+}
+
+fn take_owner(from: &mut Reader) -> Result<Owner, DecodeError> {
+    Ok(Owner { node: NodeId::new(from.take_varint()?), id: from.take_varint()? })
+}
+
+fn put_token(to: &mut Writer<'_>, token: Token) {
+    to.put_varint(token.id);
+    to.put_varint(token.calls);
+}
+
+fn take_token(from: &mut Reader) -> Result<Token, DecodeError> {
+    Ok(Token { id: from.take_varint()?, calls: from.take_varint()? })
+}
+
+fn put_numbers(to: &mut Writer<'_>, numbers: &[u64]) {
+    to.put_many(numbers, |to, number| to.put_varint(*number));
+}
+
+fn take_numbers(from: &mut Reader) -> Result<Vec<u64>, DecodeError> {
+    from.take_many(1, Reader::take_varint)
+}
+
+fn put_want(to: &mut Writer<'_>, want: &Want) {
+    to.put_varint(want.number);
+    to.put_varint(want.slot.get().into());
+    to.put_option(want.target.key(), |to, key| to.put_bytes(key));
+    to.put_u8(match want.target {
+        Target::Row(_, mode) => mode as u8,
+        Target::Table(mode) => mode as u8,
+    });
+}
+
+fn take_want(from: &mut Reader) -> Result<Want, DecodeError> {
+    let number = from.take_varint()?;
+    let at = from.position();
+    let slot = Slot::new(from.take_number()?).ok_or(DecodeError::OutOfRange { at })?;
+    let (key, mode) = (from.take_option(Reader::take_bytes)?, from.take_u8()?);
+    let target = match key {
+        Some(key) => RowMode::ALL.get(usize::from(mode)).map(|mode| Target::Row(key, *mode)),
+        None => TableMode::ALL.get(usize::from(mode)).copied().map(Target::Table),
+    };
+    Ok(Want { number, slot, target: target.ok_or_else(|| from.unknown("mode", mode))? })
+}

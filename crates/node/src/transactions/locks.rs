@@ -1,0 +1,252 @@
+//! What row locks and advisory locks need from the node as a whole: it lists them, ends deadlocks,
+//! frees the rows of failed nodes, and passes row locks on to the next leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_replication::raft::ChangeError;
+use breccia_types::lock::{Lock, LockKind, LockQueues};
+use breccia_types::{NodeId, ReplicaId, RequestError, ShardId};
+use futures::future::{join, join_all};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::row_locks::Owners;
+use super::{NodeCluster, advisory};
+use crate::rpc::Rpc;
+use crate::storage::local::LocalShard;
+use crate::storage::row_locks::{Bequest, Owner};
+use crate::storage::waits::{Handover, POLL};
+
+const INTERVAL: Duration = Duration::from_millis(400);
+/// How long an unavailable node may delay a round.
+const RESPONSE_WITHIN: Duration = Duration::from_millis(750);
+/// The age from which a leader asks whether the owner of row locks still exists.
+const CHECKED_AFTER: Duration = Duration::from_secs(1);
+/// A node loses its row locks once it has missed this many rounds in a row, over at least this time.
+const MISSES_MIN: u32 = 3;
+const SILENCE_MIN: Duration = Duration::from_secs(5);
+/// How long a successor may take to receive the row locks.
+const BEQUEATHED_WITHIN: Duration = Duration::from_secs(2);
+
+/// The locks of one node's clients.
+pub(crate) struct Locks {
+    pub(super) cluster: Arc<NodeCluster>,
+    pub(crate) advisory: advisory::Registry,
+    pub(super) owners: Owners,
+    list: Rpc<(), Vec<Lock>>,
+    bequeath: Rpc<Succession, ()>,
+}
+
+/// Why a lock was not taken.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub enum LockError {
+    /// Waiting would never end.
+    #[error("deadlock detected")]
+    Deadlock,
+    /// The wait has exceeded the lock timeout.
+    #[error("canceling statement due to lock timeout")]
+    Timeout,
+    /// A limit on the number of advisory locks is reached.
+    #[error("{0} has too many advisory locks")]
+    TooMany(&'static str),
+    /// Other nodes have taken this node for dead.
+    #[error("terminating connection due to the loss of its advisory locks")]
+    Lost,
+    /// A leader that had row locks of the transaction has failed, or has taken this node for dead.
+    #[error("the transaction has lost its row locks in a failover")]
+    RowsLost,
+    /// A request to a shard has failed.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+/// The row locks of a shard, for another replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Succession {
+    shard: ShardId,
+    /// The term in which the replica is to lead, or `None` if the shard is about to be split.
+    term: Option<u64>,
+    #[serde(with = "hex")]
+    bequest: Vec<u8>,
+}
+
+/// The rounds that a node has missed.
+struct Silence {
+    since: Instant,
+    misses: u32,
+}
+
+impl Locks {
+    pub(crate) fn new(
+        cluster: Arc<NodeCluster>,
+        list: Rpc<(), Vec<Lock>>,
+        bequeath: Rpc<Succession, ()>,
+    ) -> Self {
+        let (advisory, owners) = Default::default();
+        Self { cluster, advisory, owners, list, bequeath }
+    }
+
+    /// Returns the locks that this node's clients hold or wait for.
+    pub(crate) fn local(&self) -> Vec<Lock> {
+        [self.advisory.locks(), self.owners.locks()].concat()
+    }
+
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        stop.run_until_cancelled(join(self.watch_waiters(), self.watch_owners())).await;
+    }
+
+    async fn watch_waiters(&self) {
+        let mut waiters = BTreeSet::new();
+        loop {
+            sleep(INTERVAL).await;
+            let earlier = std::mem::replace(&mut waiters, waiting_holders(&self.local()));
+            if !earlier.is_disjoint(&waiters) {
+                self.end_deadlocks().await;
+            }
+        }
+    }
+
+    async fn end_deadlocks(&self) {
+        let victims = |locks: BTreeSet<Lock>| {
+            let search = move || LockQueues::from_iter(locks).deadlocked();
+            async { tokio::task::spawn_blocking(search).await.unwrap_or_default() }
+        };
+        let first = self.all().await;
+        if !victims(first.clone()).await.iter().any(|victim| victim.node == self.cluster.node) {
+            return;
+        }
+        // The waiter for a row learns only with its next poll that a holder has released it.
+        if first.iter().any(|it| !it.is_granted && it.key.kind == LockKind::Transaction) {
+            sleep(POLL + POLL / 4).await;
+        }
+        // The nodes respond at different moments, but whatever is in both lists has coexisted.
+        for victim in victims(&first & &self.all().await).await {
+            self.advisory.report_deadlock(victim.token);
+            self.owners.report_deadlock(victim.token);
+        }
+    }
+
+    async fn all(&self) -> BTreeSet<Lock> {
+        let state = self.cluster.view.state();
+        let lists = state.iter().flat_map(|it| it.members.keys()).map(|node| self.of(*node));
+        join_all(lists).await.into_iter().flatten().flatten().collect()
+    }
+
+    /// Returns `None` if the node does not respond in time.
+    async fn of(&self, node: NodeId) -> Option<Vec<Lock>> {
+        if node == self.cluster.node {
+            return Some(self.local());
+        }
+        (self.list)(node, (), RESPONSE_WITHIN).await.ok()
+    }
+
+    /// Frees the rows of the owners that no longer exist, in the shards that this node leads.
+    async fn watch_owners(&self) {
+        let mut silences = BTreeMap::<NodeId, Silence>::new();
+        loop {
+            sleep(INTERVAL).await;
+            let began = Instant::now();
+            let Some(old) = began.checked_sub(CHECKED_AFTER) else { continue };
+            let mut by_node = BTreeMap::<NodeId, Vec<(LocalShard, Owner)>>::new();
+            for shard in self.cluster.shards.load().values() {
+                for owner in shard.row_owners(old) {
+                    by_node.entry(owner.node).or_default().push((shard.clone(), owner));
+                }
+            }
+            silences.retain(|node, _| by_node.contains_key(node));
+            let lists = join_all(by_node.keys().map(|node| self.of(*node))).await;
+            for ((node, parts), locks) in by_node.into_iter().zip(lists) {
+                if let Some(locks) = locks {
+                    silences.remove(&node);
+                    let open = locks
+                        .iter()
+                        .filter(|it| it.is_granted && it.key.kind == LockKind::Transaction);
+                    let open = BTreeSet::from_iter(open.map(|lock| lock.key.bits));
+                    let ended = parts.iter().filter(|(_, owner)| !open.contains(&owner.id));
+                    ended.for_each(|(shard, owner)| shard.revoke_rows(*owner, true));
+                    continue;
+                }
+                let silence = silences.entry(node).or_insert(Silence { since: began, misses: 0 });
+                silence.misses += 1;
+                if silence.misses >= MISSES_MIN && silence.since.elapsed() >= SILENCE_MIN {
+                    tracing::info!(%node, "releasing the row locks of a node that does not respond");
+                    parts.iter().for_each(|(shard, owner)| shard.revoke_rows(*owner, false));
+                }
+            }
+        }
+    }
+
+    /// Transfers the leadership of a shard together with its row locks.
+    pub(crate) async fn transfer(
+        &self,
+        shard: &LocalShard,
+        to: ReplicaId,
+    ) -> Result<(), ChangeError> {
+        let bequeathed = shard.bequeath_rows();
+        if let Some((_, bequest, term)) = bequeathed.as_ref().filter(|it| !it.1.is_empty()) {
+            let heir = shard.group.group_status().members.voters.get(&to).copied();
+            self.send(
+                shard,
+                heir.filter(|node| *node != self.cluster.node),
+                bequest,
+                Some(term + 1),
+            )
+            .await;
+        }
+        shard.group.transfer_leader(to).await
+    }
+
+    /// Passes the row locks of a shard to all replicas that can lead one of its children.
+    pub(crate) async fn bequeath_to_children(&self, shard: &LocalShard) -> Option<Handover> {
+        let (handover, bequest, _) = shard.bequeath_rows()?;
+        if !bequest.is_empty() {
+            let mut others = shard.group.group_status().members.voters;
+            others.retain(|_, node| *node != self.cluster.node);
+            self.send(shard, others.into_values(), &bequest, None).await;
+        }
+        shard.data.waits.keep_for_children(bequest);
+        Some(handover)
+    }
+
+    async fn send(
+        &self,
+        shard: &LocalShard,
+        heirs: impl IntoIterator<Item = NodeId>,
+        bequest: &Bequest,
+        term: Option<u64>,
+    ) {
+        let succession = Succession { shard: shard.id(), term, bequest: bequest.encode() };
+        let send = |node| (self.bequeath)(node, succession.clone(), BEQUEATHED_WITHIN);
+        for error in join_all(heirs.into_iter().map(send)).await.into_iter().filter_map(Result::err)
+        {
+            tracing::warn!(shard = %shard.id(), %error, "cannot pass row locks on");
+        }
+    }
+
+    /// Receives what another node has sent with [`Locks::transfer`] or
+    /// [`Locks::bequeath_to_children`].
+    pub(crate) fn inherit(
+        &self,
+        Succession { shard, term, bequest }: Succession,
+    ) -> Result<(), String> {
+        let bequest = Bequest::decode(bequest.into()).map_err(|error| error.to_string())?;
+        let shards = self.cluster.shards.load();
+        let local =
+            shards.get(&shard).ok_or_else(|| format!("this node has no replica of {shard}"))?;
+        match term {
+            Some(term) => local.data.waits.inherit_rows(&bequest, &(0..=u16::MAX), term),
+            None => local.data.waits.keep_for_children(bequest),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the tokens of the waiters that hold another lock. Every cycle has one on some node.
+fn waiting_holders(locks: &[Lock]) -> BTreeSet<u64> {
+    let (held, awaited): (Vec<&Lock>, Vec<_>) = locks.iter().partition(|lock| lock.is_granted);
+    let holders = BTreeSet::from_iter(held.iter().map(|lock| lock.process_id));
+    awaited.iter().filter(|it| holders.contains(&it.process_id)).map(|it| it.token).collect()
+}

@@ -1,0 +1,432 @@
+//! The locks that one SQL transaction holds on rows and tables, which
+//! `docs/internals/row-locks.md` explains.
+
+mod acquire;
+mod ledger;
+mod owners;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use breccia_ring::slot_of;
+use breccia_router::{Consistency, ShardRead};
+use breccia_shard::transactions::PlacedStep;
+use breccia_shard::unique::Location;
+use breccia_types::kv::Row;
+use breccia_types::limits::TRANSACTION_LOCKS_MAX;
+use breccia_types::lock::{RowMode, TableMode};
+use breccia_types::table::TableRef;
+use breccia_types::transaction::Step;
+use breccia_types::{RequestError, ShardId, Slot, TableId};
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use tokio::runtime;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
+
+use self::acquire::Acquisition;
+use self::ledger::Ledger;
+pub(crate) use self::owners::Owners;
+use super::locks::{LockError, Locks};
+use crate::base::context;
+use crate::storage::row_locks::{Call, Owner, SERVICE_ID, Standing, Target, Want};
+
+/// How long a release is retried. After that, the leader frees the rows once the owner has ended.
+const RELEASE_WITHIN: Duration = Duration::from_secs(10);
+/// How long a client waits for a release, which only keeps others from seeing a needless lock.
+const RELEASE_AWAITED: Duration = Duration::from_secs(1);
+
+/// The locks of one transaction, which end when this is dropped. It makes one request at a time.
+pub struct RowLocks(Arc<Holder>);
+
+pub(crate) struct Holder {
+    locks: Arc<Locks>,
+    owner: Owner,
+    is_listed: AtomicBool,
+    ledger: Mutex<Ledger>,
+}
+
+/// The settings of a request for locks.
+#[derive(Debug, Clone, Copy)]
+pub struct LockOptions {
+    /// A number that never decreases, by which the locks can be released.
+    pub stamp: u64,
+    /// The value of `pg_backend_pid()`, or zero without a connection.
+    pub process_id: i32,
+    /// The limit on each wait.
+    pub timeout: Option<Duration>,
+    /// Whether the result has the rows.
+    pub reads: bool,
+}
+
+/// The result of a request for one row.
+#[derive(Debug, Clone, Default)]
+pub struct LockedRow {
+    /// Whether the transaction holds the lock.
+    pub is_granted: bool,
+    /// The latest committed row, if there is one and the request reads.
+    pub row: Option<Row>,
+}
+
+/// A release that continues even if this is dropped.
+#[derive(Default)]
+pub struct Releasing(Option<JoinHandle<()>>);
+
+impl RowLocks {
+    pub(super) fn new(locks: Arc<Locks>) -> Self {
+        let owner = Owner { node: locks.cluster.node, id: rand::random() };
+        let (is_listed, ledger) = Default::default();
+        Self(Arc::new(Holder { locks, owner, is_listed, ledger }))
+    }
+
+    pub(super) fn holder(&self) -> Arc<Holder> {
+        Arc::clone(&self.0)
+    }
+
+    /// Locks rows. `waits` decides for each one that another transaction holds, given its position
+    /// and its committed value, whether to wait or to leave it unlocked. No permission is checked.
+    ///
+    /// After an error, or if the future is dropped, the caller must release the request's stamp.
+    ///
+    /// # Errors
+    /// A [`LockError`].
+    pub fn lock_rows<'a>(
+        &'a self,
+        table: Location,
+        rows: &'a [(Bytes, RowMode)],
+        options: LockOptions,
+        waits: &'a mut (dyn FnMut(usize, Option<&Row>) -> bool + Send),
+    ) -> BoxFuture<'a, Result<Vec<LockedRow>, LockError>> {
+        Box::pin(async move {
+            let id = table.table.id;
+            let want = |ledger: &mut Ledger, (key, mode): &(Bytes, RowMode)| {
+                let (slot, target) =
+                    (slot_of(table.partition, key), Target::Row(key.clone(), *mode));
+                match ledger.covering(id, key, *mode) {
+                    Some(number) => Want { number, slot, target },
+                    None => ledger.request(id, slot, target, options.stamp),
+                }
+            };
+            let wants = rows.iter().map(|row| want(&mut self.0.ledger.lock(), row)).collect();
+            self.acquire(table.table, wants, options, waits).await
+        })
+    }
+
+    /// Locks the rows that the steps of a transaction by key may write.
+    pub(super) async fn lock_steps(&self, steps: &[PlacedStep]) -> Result<(), LockError> {
+        let mut tables = BTreeMap::<TableId, (TableRef, Vec<Want>)>::new();
+        for PlacedStep { slot, step, .. } in steps {
+            let row = step.table().zip(step.key()).filter(|_| !matches!(step, Step::Check { .. }));
+            let Some((table, key)) = row else { continue };
+            let (_, wants) = tables.entry(table.id).or_insert((table, Vec::new()));
+            // Together, these modes wait for every other.
+            for mode in [RowMode::Upsert, RowMode::Delete] {
+                wants.push(self.0.ledger.lock().request(
+                    table.id,
+                    *slot,
+                    Target::Row(key.clone(), mode),
+                    0,
+                ));
+            }
+        }
+        let options = LockOptions { stamp: 0, process_id: 0, timeout: None, reads: false };
+        // Statements lock their unique values after their rows, and the table of entries is first.
+        for (table, wants) in tables.into_values().rev() {
+            self.acquire(table, wants, options, &mut |_, _| true).await?;
+        }
+        Ok(())
+    }
+
+    /// Locks a table in all shards. Returns `false` if it is taken and the request does not wait.
+    ///
+    /// # Errors
+    /// As [`RowLocks::lock_rows`].
+    pub fn lock_table(
+        &self,
+        table: TableRef,
+        mode: TableMode,
+        options: LockOptions,
+        waits: bool,
+    ) -> BoxFuture<'_, Result<bool, LockError>> {
+        Box::pin(async move {
+            let Holder { locks, ledger, .. } = &*self.0;
+            let mut numbers = Vec::new();
+            // The second child of a split lacks the lock if the parent has not granted it.
+            let mut covered = 0;
+            while covered != locks.cluster.view.placement().shard_count() {
+                let placement = locks.cluster.view.placement();
+                covered = placement.shard_count();
+                let slots = placement.shards().filter_map(|(_, slots)| Slot::new(*slots.start()));
+                let want = |slot| {
+                    ledger.lock().request(table.id, slot, Target::Table(mode), options.stamp)
+                };
+                let wants = slots.map(want).collect();
+                let results = self.acquire(table, wants, options, &mut |_, _| waits).await?;
+                if !results.iter().all(|it| it.is_granted) {
+                    return Ok(false);
+                }
+                numbers = ledger.lock().holds.keys().rev().take(results.len()).copied().collect();
+            }
+            numbers.into_iter().for_each(|number| ledger.lock().grant(number));
+            Ok(true)
+        })
+    }
+
+    async fn acquire(
+        &self,
+        table: TableRef,
+        wants: Vec<Want>,
+        options: LockOptions,
+        waits: &mut (dyn FnMut(usize, Option<&Row>) -> bool + Send),
+    ) -> Result<Vec<LockedRow>, LockError> {
+        let holder = &*self.0;
+        let new = {
+            let ledger = holder.ledger.lock();
+            if ledger.holds.len() > TRANSACTION_LOCKS_MAX {
+                let (commands, bytes) = (ledger.holds.len(), ledger.bytes());
+                return Err(RequestError::TransactionTooLarge { commands, bytes }.into());
+            }
+            let is_new =
+                |want: &Want| ledger.holds.get(&want.number).is_some_and(|it| !it.is_granted);
+            Vec::from_iter(wants.iter().map(is_new))
+        };
+        if !wants.is_empty() && !holder.is_listed.swap(true, Ordering::Relaxed) {
+            holder.locks.owners.add(
+                holder.owner,
+                options.process_id,
+                holder.locks.cluster.clock.now(),
+            );
+        }
+        let (results, blockers) = (vec![LockedRow::default(); wants.len()], Vec::new());
+        let mut request =
+            Acquisition { holder, table, options, wants, results, blockers, row_bytes: 0 };
+        request.probe().await?;
+        let (mut granted, mut awaited) = (Vec::new(), Vec::new());
+        for (at, ((want, result), is_new)) in
+            request.wants.iter().zip(&request.results).zip(new).enumerate()
+        {
+            if result.is_granted {
+                granted.extend(is_new.then_some(at));
+            } else if waits(at, result.row.as_ref()) {
+                awaited.push(at);
+            } else {
+                holder.ledger.lock().remove(want.number);
+            }
+        }
+        if awaited.is_empty() {
+            return Ok(request.results);
+        }
+        awaited.append(&mut granted);
+        if awaited.len() > 1 {
+            self.start_over(&mut request, &awaited).done().await;
+        }
+        request.wait(awaited).await?;
+        Ok(request.results)
+    }
+
+    /// Releases some locks of a request, and gives them new numbers.
+    fn start_over(&self, request: &mut Acquisition<'_>, positions: &[usize]) -> Releasing {
+        let mut ledger = self.0.ledger.lock();
+        let mut released = Vec::new();
+        for &at in positions {
+            let Some(want) = request.wants.get_mut(at) else { continue };
+            released.extend(ledger.remove(want.number));
+            *want = ledger.request(
+                request.table.id,
+                want.slot,
+                want.target.clone(),
+                request.options.stamp,
+            );
+        }
+        request.row_bytes = 0;
+        drop(ledger);
+        self.release_wants(released)
+    }
+
+    /// Whether the transaction needs no further lock to use a row in a mode.
+    #[must_use]
+    pub fn holds(&self, table: TableId, key: &Bytes, mode: RowMode) -> bool {
+        self.0.ledger.lock().covering(table, key, mode).is_some()
+    }
+
+    /// Lists the locked rows, each with its strongest mode.
+    #[must_use]
+    pub fn rows(&self) -> Vec<(TableId, Bytes, RowMode)> {
+        self.0.ledger.lock().rows().map(|(table, key, mode)| (table, key.clone(), mode)).collect()
+    }
+
+    /// The memory that the locks take on this node.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.0.ledger.lock().bytes()
+    }
+
+    /// Releases the locks from a stamp on, except those on the rows for which `keeps` holds.
+    pub fn release_from(&self, stamp: u64, keeps: impl Fn(TableId, &Bytes) -> bool) -> Releasing {
+        let mut ledger = self.0.ledger.lock();
+        let recent = ledger.holds.values().rev().take_while(|hold| hold.stamp >= stamp);
+        let ending =
+            recent.filter(|it| it.want.target.key().is_none_or(|key| !keeps(it.table, key)));
+        let numbers = Vec::from_iter(ending.map(|hold| hold.want.number));
+        let released = numbers.into_iter().filter_map(|number| ledger.remove(number)).collect();
+        drop(ledger);
+        self.release_wants(released)
+    }
+
+    fn release_wants(&self, mut wants: Vec<Want>) -> Releasing {
+        let holder = self.holder();
+        Releasing::of((!wants.is_empty()).then_some(async move {
+            let deadline = Instant::now() + RELEASE_WITHIN;
+            while !wants.is_empty() {
+                let placement = holder.locks.cluster.view.placement();
+                let mut groups = BTreeMap::<_, Vec<Want>>::new();
+                // After a split, both children have a lock on a table.
+                let (rows, tables) =
+                    wants.drain(..).partition::<Vec<_>, _>(|it| it.target.key().is_some());
+                if !tables.is_empty() {
+                    groups.extend(placement.shards().map(|(shard, _)| (shard, tables.clone())));
+                }
+                for want in rows {
+                    groups.entry(placement.shard_of(want.slot)).or_default().push(want);
+                }
+                let calls = groups.into_iter().map(async |(shard, wants)| {
+                    let numbers = Some(wants.iter().map(|want| want.number).collect());
+                    let call = Call::Release { owner: holder.owner, token: None, numbers };
+                    let is_split = holder.call(shard, &call, deadline).await == Ok(None);
+                    if is_split { wants } else { Vec::new() }
+                });
+                wants = join_all(calls).await.concat();
+            }
+        }))
+    }
+
+    /// Releases all locks. After a commit, its shards have done so already.
+    pub fn release_all(&self, has_committed: bool) -> Releasing {
+        let holder = self.holder();
+        if !holder.is_listed.swap(false, Ordering::Relaxed) {
+            return Releasing::default();
+        }
+        holder.locks.owners.remove(holder.owner);
+        let parts = std::mem::take(&mut *holder.ledger.lock()).parts;
+        let placement = holder.locks.cluster.view.placement();
+        let is_remaining =
+            |(shard, slots): &(ShardId, std::ops::RangeInclusive<u16>)| match parts.get(shard) {
+                Some(part) => !(has_committed && part.joins_commit),
+                None => parts.values().any(|part| part.slots.contains(slots.start())),
+            };
+        let shards =
+            Vec::from_iter(placement.shards().filter(is_remaining).map(|(shard, _)| shard));
+        Releasing::of((!shards.is_empty()).then_some(async move {
+            let call = Call::Release { owner: holder.owner, token: None, numbers: None };
+            let deadline = Instant::now() + RELEASE_WITHIN;
+            join_all(shards.into_iter().map(|shard| holder.call(shard, &call, deadline))).await;
+        }))
+    }
+
+    /// Confirms that no lock on a table is lost and, with `checks_rows`, none on a row.
+    ///
+    /// # Errors
+    /// [`LockError::RowsLost`], or the error of a request.
+    pub async fn confirm(&self, checks_rows: bool) -> Result<(), LockError> {
+        let holder = &*self.0;
+        loop {
+            let placement = holder.locks.cluster.view.placement();
+            let calls = holder.confirmations(&placement, checks_rows);
+            let calls =
+                calls.iter().map(|(shard, call)| holder.call(*shard, call, context::deadline()));
+            let replies: Vec<_> = join_all(calls).await.into_iter().collect::<Result<_, _>>()?;
+            if replies.iter().flatten().any(Bytes::is_empty) {
+                return Err(LockError::RowsLost);
+            }
+            if replies.iter().all(Option::is_some) {
+                return Ok(());
+            }
+        }
+    }
+}
+
+impl Drop for RowLocks {
+    fn drop(&mut self) {
+        self.release_all(false);
+    }
+}
+
+impl Holder {
+    /// Returns the standing of a command that commits the transaction's rows in a shard.
+    pub(super) fn standing(&self, shard: ShardId, releases: bool) -> Standing {
+        let mut ledger = self.ledger.lock();
+        let part = ledger.part(shard, &self.locks.cluster.view.placement());
+        let token = part.and_then(|part| {
+            part.joins_commit = releases;
+            part.token
+        });
+        match token {
+            Some(token) => Standing::Holder { owner: self.owner, token, releases },
+            // Only guards and the rows of private copies need no lock.
+            None if self.is_listed.load(Ordering::Relaxed) => Standing::Exempt,
+            None => Standing::Impatient,
+        }
+    }
+
+    fn confirmations(
+        &self,
+        placement: &breccia_ring::Placement,
+        checks_rows: bool,
+    ) -> Vec<(ShardId, Call)> {
+        let mut ledger = self.ledger.lock();
+        let granted = || ledger.holds.values().filter(|it| it.is_granted).map(|it| &it.want);
+        let mut shards: Vec<_> = if granted().any(|want| want.target.key().is_none()) {
+            placement.shards().map(|(shard, _)| shard).collect()
+        } else {
+            granted().filter(|_| checks_rows).map(|want| placement.shard_of(want.slot)).collect()
+        };
+        shards.sort_unstable();
+        shards.dedup();
+        let confirmation = |shard| {
+            let token = ledger.part(shard, placement)?.token;
+            Some((shard, Call::Release { owner: self.owner, token, numbers: Some(Vec::new()) }))
+        };
+        shards.into_iter().filter_map(confirmation).collect()
+    }
+
+    /// Returns `None` if the shard has been split.
+    async fn call(
+        &self,
+        shard: ShardId,
+        call: &Call,
+        deadline: Instant,
+    ) -> Result<Option<Bytes>, RequestError> {
+        let cluster = &self.locks.cluster;
+        let (request, consistency) = (call.encode(), Consistency::Linearizable);
+        match cluster
+            .router
+            .read(shard, ShardRead { service: SERVICE_ID, request, consistency }, deadline)
+            .await
+        {
+            Err(_) if cluster.view.placement().has_ended(shard) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+}
+
+impl Releasing {
+    fn of(work: Option<impl Future<Output = ()> + Send + 'static>) -> Self {
+        Self(work.and_then(|work| Some(runtime::Handle::try_current().ok()?.spawn(work))))
+    }
+
+    /// Whether there is nothing to wait for.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Waits until the leaders have released the locks, but only briefly.
+    pub async fn done(self) {
+        if let Some(task) = self.0 {
+            let _ = timeout(RELEASE_AWAITED, task).await;
+        }
+    }
+}
