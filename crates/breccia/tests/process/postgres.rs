@@ -57,6 +57,28 @@ fn advisory_locks_exclude_wait_and_end_with_their_nodes() {
     run_script("postgres_locks.py");
 }
 
+#[test]
+fn row_locks_exclude_queue_and_end_with_deadlocks_timeouts_and_their_clients() {
+    run_script("postgres_row_locks.py");
+}
+
+#[test]
+fn generated_schedules_wait_and_end_as_in_postgresql() {
+    const COMPARE: &str = r#"
+        set -e
+        . tools/servers/postgres.sh
+        need_postgres "$1"
+        tools/interop.sh postgres_schedules.py --seed 1 --schedules 40 --limit 3
+    "#;
+    let programs = tempfile::tempdir().expect("a folder");
+    let mut command = Command::new("bash");
+    command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    command.args(["-c", COMPARE, "compare"]).arg(programs.path());
+    let ended = command.env("BRECCIA", env!("CARGO_BIN_EXE_breccia")).output().expect("starts");
+    let report = String::from_utf8_lossy(&ended.stdout);
+    assert!(ended.status.success(), "{report}{}", String::from_utf8_lossy(&ended.stderr));
+}
+
 fn run_script(name: &str) {
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/interop.sh"));
     command.arg(name).env("BRECCIA", env!("CARGO_BIN_EXE_breccia"));
