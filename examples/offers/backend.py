@@ -40,7 +40,7 @@ def record(seen: Observation, session: Session) -> None:
     offer = insert(Offer).values(product_id=seen.product_id, seller=seen.seller, **latest)
     is_newer = Offer.seen_at < seen.seen_at
     session.execute(offer.on_conflict_do_update("offers_pkey", set_=latest, where=is_newer))
-    # Increments do not conflict, as long as the transaction does not read the counters.
+    # The crawlers of one seller wait for each other at this row, so it is written last.
     sums = {"observations": Seller.observations + 1, "price_sum": Seller.price_sum + seen.price}
     seller = insert(Seller).values(name=seen.seller, observations=1, price_sum=seen.price)
     session.execute(seller.on_conflict_do_update("sellers_pkey", set_=sums))

@@ -1,4 +1,4 @@
-"""Connects to any node, and retries transactions."""
+"""Connects to any node, and retries transactions after a failover or a deadlock."""
 
 import os
 import random
@@ -12,8 +12,10 @@ from sqlalchemy.exc import OperationalError
 from sqlalchemy.orm import Session
 
 QUICK_START = "postgresql://localhost:5432,localhost:5433,localhost:5434/breccia"
-# A failed connection, a conflict, an unknown outcome, a busy node, and a node that cannot serve.
-RETRIED_SQLSTATES = {None, "40001", "40003", "53000", "57P01", "57P03"}
+# A failed connection, lost locks, an unknown outcome, and a node that is busy or cannot serve.
+FAILOVER_SQLSTATES = {None, "40001", "40003", "53000", "57P01", "57P03"}
+DEADLOCK_SQLSTATE = "40P01"
+RETRIED_SQLSTATES = FAILOVER_SQLSTATES | {DEADLOCK_SQLSTATE}
 RETRY_SECONDS_MAX = 60
 Result = TypeVar("Result")
 

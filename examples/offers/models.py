@@ -50,3 +50,10 @@ class Seller(Base):
     name: Mapped[str] = mapped_column(primary_key=True)
     observations: Mapped[int]
     price_sum: Mapped[Decimal]
+
+
+class Crawl(Base):
+    __tablename__ = "crawl_queue"
+    product_id: Mapped[int] = mapped_column(primary_key=True)
+    seller: Mapped[str] = mapped_column(primary_key=True)
+    queued_at: Mapped[datetime] = mapped_column(DateTime(timezone=True), index=True)

@@ -11,11 +11,13 @@ from alembic import command
 from postgres_cluster import NODES, USER, Cluster, secured_cluster
 from sqlalchemy import Engine, event, select
 from sqlalchemy.exc import IntegrityError
+from sqlalchemy.orm import Session
 
 import demo
 from backend import leaderboard, page, publish, record
 from database import connect, transact
-from models import Base, Observation, Offer, Product
+from frontier import crawl_next, enqueue
+from models import Base, Crawl, Observation, Offer, Product
 
 
 def main() -> None:
@@ -26,6 +28,7 @@ def main() -> None:
         demo.main()
         command.check(demo.MIGRATIONS)
         engine = connect()
+        crawlers_skip_a_claim_and_need_no_retry(engine)
         no_observation_is_lost_in_a_kill(engine, cluster)
         counters_and_pages_agree_with_the_history(engine)
         a_bad_catalog_changes_nothing(engine)
@@ -34,6 +37,30 @@ def main() -> None:
 def history(engine: Engine) -> list[Observation]:
     query = select(Observation).order_by(Observation.seen_at)
     return transact(engine, lambda session: list(session.scalars(query)))
+
+
+def crawlers_skip_a_claim_and_need_no_retry(engine: Engine) -> None:
+    before = len(history(engine))
+    crawls = [demo.crawl_of(turn) for turn in range(11)]
+    for _ in range(2):
+        transact(engine, partial(enqueue, crawls))
+
+    def drain_without_retries(_: int) -> None:
+        with Session(engine) as session:
+            while crawl_next(demo.fetch, session):
+                session.commit()
+
+    def fetch_slowly_and_fail(_: Crawl) -> Observation:
+        with ThreadPoolExecutor(4) as crawlers:
+            list(crawlers.map(drain_without_retries, range(4)))
+        raise TimeoutError
+
+    with TestCase().assertRaises(TimeoutError):
+        transact(engine, partial(crawl_next, fetch_slowly_and_fail))
+    assert demo.drain(engine) == 1, "only the failed crawl is left"
+    fetched = [(it.product_id, it.seller) for it in history(engine)[before:]]
+    assert sorted(fetched) == [(it.product_id, it.seller) for it in crawls], fetched
+    assert fetched[-1] == (crawls[0].product_id, crawls[0].seller), fetched
 
 
 def no_observation_is_lost_in_a_kill(engine: Engine, cluster: Cluster) -> None:
@@ -47,7 +74,7 @@ def no_observation_is_lost_in_a_kill(engine: Engine, cluster: Cluster) -> None:
         if next(commits) == 10:
             cluster.processes[0].kill()
 
-    crawled = [demo.crawl(turn) for turn in range(24)]
+    crawled = [demo.fetch(demo.crawl_of(turn)) for turn in range(24)]
     with ThreadPoolExecutor(4) as crawlers:
         # The second round is what a crawler sends if the response to a commit was lost.
         list(crawlers.map(lambda it: transact(engine, partial(record, it)), crawled * 2))
