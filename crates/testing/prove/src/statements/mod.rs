@@ -3,6 +3,7 @@
 mod bulk;
 mod columns;
 mod histories;
+mod jobs;
 mod journal;
 mod lists;
 mod postgres;
@@ -22,6 +23,7 @@ use tokio::task::JoinSet;
 
 use self::bulk::Bulk;
 use self::columns::Columns;
+use self::jobs::Jobs;
 use self::lists::{COMMITS_MIN, LEVELS, Level};
 use self::shared::{Check, Shared};
 use self::transfers::Transfers;
@@ -40,6 +42,7 @@ pub(crate) struct Statements {
     columns: Arc<Columns>,
     bulk: Arc<Bulk>,
     transfers: Arc<Transfers>,
+    jobs: Arc<Jobs>,
     running: JoinSet<()>,
 }
 
@@ -51,13 +54,14 @@ impl Statements {
         let bulk = Arc::new(Bulk::create(Arc::clone(&shared)).await?);
         let registers = histories::Registers::create(Arc::clone(&shared)).await?;
         let transfers = Arc::new(Transfers::create(Arc::clone(&shared)).await?);
+        let jobs = Arc::new(Jobs::create(Arc::clone(&shared)).await?);
         let handles = unique::Handles::create(Arc::clone(&shared)).await?;
         for level in LEVELS {
             level.create_table(&shared).await?;
         }
         let mut seeds = StdRng::seed_from_u64(config.workload.seed ^ 50);
         let mut random = || StdRng::seed_from_u64(seeds.random());
-        let mut started = Self { shared, columns, bulk, transfers, running: JoinSet::new() };
+        let mut started = Self { shared, columns, bulk, transfers, jobs, running: JoinSet::new() };
         for (number, writer) in (0..).zip(WRITERS) {
             started.spawn(writer.run(number, Arc::clone(&started.columns), random()));
         }
@@ -73,6 +77,9 @@ impl Statements {
         started.spawn(handles.run(random()));
         for level in LEVELS {
             started.spawn(level.run(Arc::clone(&started.shared), random()));
+        }
+        for _ in 0..jobs::WORKERS {
+            started.spawn(Arc::clone(&started.jobs).run(random()));
         }
         Ok(started)
     }
@@ -120,6 +127,7 @@ impl Statements {
         }
         self.columns.audit().await?;
         self.transfers.audit().await?;
+        self.jobs.audit().await?;
         self.bulk.audit_group().await
     }
 
@@ -152,6 +160,7 @@ fn recurring() -> impl Iterator<Item = Check> {
         .map(|writer| writer.accepted)
         .chain(others)
         .chain(transfers::RECURRING)
+        .chain([jobs::WORKED])
         .chain(unique::RECURRING)
         .chain(LEVELS.into_iter().flat_map(Level::recurring))
 }
@@ -164,6 +173,7 @@ fn required() -> impl Iterator<Item = Check> {
         .chain(bulk::CHECKS)
         .chain(histories::CHECKS)
         .chain(transfers::RECURRING)
+        .chain([jobs::WORKED])
         .chain(transfers::OCCASIONAL)
         .chain(unique::RECURRING)
         .chain(unique::OCCASIONAL)

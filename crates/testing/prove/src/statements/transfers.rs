@@ -4,13 +4,16 @@
 //! after unknown outcomes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::TryStreamExt;
+use futures::future::join;
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::Value;
+use tokio::time::sleep;
 
 use super::journal::{ACCOUNTS, Journal, Snapshot, Transfer};
 use super::session::{Failure, SERIALIZABLE, Session, impatiently};
@@ -20,16 +23,16 @@ const INCREMENTS: Check = "SQL transfers with increments";
 const LOCKING: Check = "SQL transfers with `for update`";
 const SERIALIZED: Check = "serializable SQL transfers";
 const AUDITS: Check = "audits of balances against receipts";
-const MERGED: Check = "overtaken increments that committed";
-const CONFLICTS: Check = "overtaken SQL transfers that gave 40001";
+const WAITED: Check = "SQL transfers that waited for another and committed";
+const CONFLICTS: Check = "SQL transfers that waited for another and gave 40001";
 const UNKNOWN: Check = "SQL transfers with unknown outcomes";
 const ROLLED_BACK: Check = "SQL transfers rolled back";
 const ABANDONED: Check = "SQL transfers abandoned before the commit";
 pub(super) const RECURRING: [Check; 4] = [INCREMENTS, LOCKING, SERIALIZED, AUDITS];
-pub(super) const OCCASIONAL: [Check; 5] = [MERGED, CONFLICTS, UNKNOWN, ROLLED_BACK, ABANDONED];
+pub(super) const OCCASIONAL: [Check; 5] = [WAITED, CONFLICTS, UNKNOWN, ROLLED_BACK, ABANDONED];
 
 pub(super) const STYLES: [Style; 3] = [
-    INCREMENTING,
+    Style { begin: "begin", read: None, check: INCREMENTS },
     Style {
         begin: "begin",
         read: Some("select cents from sql_balances where id = $1 for update"),
@@ -41,10 +44,9 @@ pub(super) const STYLES: [Style; 3] = [
         check: SERIALIZED,
     },
 ];
-const INCREMENTING: Style = Style { begin: "begin", read: None, check: INCREMENTS };
 const ENDINGS: [Ending; 8] = [
     Ending::Commit,
-    Ending::Overtaken,
+    Ending::Contested,
     Ending::Impatient,
     Ending::Rollback,
     Ending::Commit,
@@ -57,6 +59,8 @@ const SET: &str = "update sql_balances set cents = $2 where id = $1";
 /// Only the rows of accounts have an amount.
 const AUDIT: &str = "select id, cents from sql_balances \
                      union all select id, cast(null as bigint) as cents from sql_receipts";
+/// The time in which a rival reaches the locks of an open transfer.
+const HEAD_START: Duration = Duration::from_millis(100);
 const SERIALIZATION_FAILURE: &str = "40001";
 
 /// The tables `sql_balances` and `sql_receipts`.
@@ -77,8 +81,8 @@ pub(super) struct Style {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ending {
     Commit,
-    /// Another connection first commits a transfer between the same accounts.
-    Overtaken,
+    /// Another connection first starts a transfer between the same accounts, and waits.
+    Contested,
     /// The client closes its connection during the commit.
     Impatient,
     Rollback,
@@ -116,13 +120,13 @@ impl Transfers {
                     let _ =
                         self.commit(id, style, impatiently(session.commit(), &mut random)).await;
                 }
-                Ending::Commit | Ending::Overtaken => {
-                    let is_overtaken =
-                        ending == Ending::Overtaken && self.overtake(&mut rival, transfer).await?;
-                    let result = self.commit(id, style, session.commit()).await;
-                    if is_overtaken {
-                        self.count_overtaken(style, &result);
-                    }
+                Ending::Commit => drop(self.commit(id, style, session.commit()).await),
+                Ending::Contested => {
+                    let committing = async {
+                        sleep(HEAD_START).await;
+                        self.commit(id, style, session.commit()).await
+                    };
+                    join(self.contest(&mut rival, style, transfer), committing).await.0?;
                 }
             }
         }
@@ -161,22 +165,28 @@ impl Transfers {
         result
     }
 
-    /// Repeats a transfer that is still open, and returns whether the repetition has committed.
-    async fn overtake(&self, rival: &mut Session<'_>, transfer: Transfer) -> Result<bool> {
-        let Some(id) = self.open(rival, INCREMENTING, transfer).await? else { return Ok(false) };
-        Ok(self.commit(id, INCREMENTING, rival.commit()).await.is_ok())
-    }
-
-    /// An overtaken transfer that wrongly commits is left to the audit, which finds the lost update.
-    fn count_overtaken(&self, style: Style, result: &Result<(), Failure>) {
-        let has_read = style.read.is_some();
+    /// Repeats a transfer that is still open. A lost update is left to the audit.
+    async fn contest(
+        &self,
+        rival: &mut Session<'_>,
+        style: Style,
+        transfer: Transfer,
+    ) -> Result<()> {
+        let id = self.journal.lock().add(transfer);
+        let result = match style.write(rival, id, transfer).await {
+            Ok(()) => self.commit(id, style, rival.commit()).await,
+            Err(error) => Err(error.downcast::<Failure>()?),
+        };
         match result {
-            Ok(()) if has_read => {}
-            Ok(()) => self.shared.add(MERGED),
-            Err(failure) if !has_read => self.shared.note_error(MERGED, failure),
-            Err(failure) if failure.has_state(SERIALIZATION_FAILURE) => self.shared.add(CONFLICTS),
-            Err(failure) => self.shared.note_error(CONFLICTS, failure),
+            Ok(()) => self.shared.add(WAITED),
+            Err(failure)
+                if style.begin == SERIALIZABLE && failure.has_state(SERIALIZATION_FAILURE) =>
+            {
+                self.shared.add(CONFLICTS);
+            }
+            Err(failure) => self.shared.note_error(WAITED, &failure),
         }
+        Ok(())
     }
 
     pub(super) async fn run_audits(self: Arc<Self>, mut random: StdRng) -> Result<()> {

@@ -30,16 +30,17 @@ const ENDINGS: [&str; 3] = [
     "insert into buffered values (1) => 23505\ncommit",
 ];
 
-/// Ends transactions while another one has written the same rows, and then abandons that one.
-/// Returns the number of requests.
+/// Ends transactions, and abandons one whose locks the other clients then wait for. Returns the
+/// number of requests.
 pub(crate) async fn step(postgres: &mut Postgres, step: u64) -> Result<u64> {
     let number = step.to_string();
-    let mut abandoned = postgres.open_another().await?;
-    let mut requests = run_script(&mut abandoned, OPEN, &number).await?;
+    let mut requests = 0;
     for ending in ENDINGS {
         requests += run_script(postgres, OPEN, &number).await?;
         requests += run_script(postgres, ending, &number).await?;
     }
+    let mut abandoned = postgres.open_another().await?;
+    requests += run_script(&mut abandoned, OPEN, &number).await?;
     if step.is_multiple_of(2) {
         abandoned.query(&format!("rollback to s{step}"), b'C').await?;
         abandoned.close_during("commit").await?;
