@@ -11,6 +11,9 @@ The comparison is exact. Instead of tolerating these differences by design, sche
 - After a wait, a row that no longer matches is not kept locked.
 - A waiter does not follow a changed primary key, and sees a row that was deleted and reinserted.
 - Above `read committed`, an update that changes no value conflicts only at the commit.
+- Above `read committed`, 40001 can replace another outcome of an insert, a unique value or `nowait`.
+- A stored unique value waits only for a writer that gives it up, and not with `do nothing`.
+- `lock table` takes one shard after the other, so it has no fixed place among other waiters.
 - Another member of a deadlock can fail, so a deadlock ends its schedule with exactly one 40P01.
 
 Several statements wait for one row only if PostgreSQL serves them in a fixed order.

@@ -26,6 +26,7 @@ class Effect(NamedTuple):
 class Client:
     is_in_block: bool = False
     has_failed: bool = False
+    has_snapshot: bool = False
     effects: list[Effect] = field(default_factory=list)
     # Whether `lock table` may be the reason for the wait of the latest statement.
     is_behind_table: bool = False
@@ -52,6 +53,7 @@ class Client:
     def finish(self, step: Step, answer: Answer, has_waited: bool) -> None:
         if step.kind in (Kind.BEGIN, Kind.END) or not self.is_in_block:
             self.is_in_block, self.has_failed, self.effects = step.kind is Kind.BEGIN, False, []
+            self.has_snapshot = "repeatable" in step.sql
         elif answer.state or step.kind is Kind.ROLLBACK_TO:
             self.has_failed = bool(answer.state)
             while self.effects and self.effects[-1].step.kind is not Kind.SAVEPOINT:
@@ -127,7 +129,19 @@ class Scope:
                 return client.is_in_block and not self.meets_stray_table_lock(step)
             case Kind.READ:
                 return True
-        return not self.meets_stray_row_lock(step)
+            case _ if any(it.kind is Kind.LOCK_TABLE for it in self.waiting.values()):
+                return client.is_in_block and bool(client.keys()) and self.admits_rows(step)
+        return self.admits_rows(step)
+
+    def admits_rows(self, step: Step) -> bool:
+        client = self.clients[step.connection]
+        if client.has_snapshot and (step.value or step.kind in INSERTS or "nowait" in step.sql):
+            return False
+        return not (self.meets_stray_row_lock(step) or self.meets_kept_value(step))
+
+    def meets_kept_value(self, step: Step) -> bool:
+        writes = [Kind.UPDATE, Kind.UPSERT] + ([Kind.DELETE] if "do nothing" in step.sql else [])
+        return bool(step.value) and any(it.keys(*writes) for it in self.others(step).values())
 
     def meets_stray_table_lock(self, step: Step) -> bool:
         return any(
@@ -165,6 +179,7 @@ class Scope:
         waiters = self.waiting.values()
         return (
             all(map(self.may_wait, waiters))
+            and (len(waiters) < 2 or all(it.kind is not Kind.LOCK_TABLE for it in waiters))
             and all(self.are_ordered(*pair) for pair in combinations(waiters, 2))
             and sum(bool(reach(it)) for it in waiters) <= max(2, len({it.key for it in waiters}))
             # PostgreSQL waits for one holder at a time, so it can notice a deadlock later.

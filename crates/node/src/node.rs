@@ -20,6 +20,7 @@ use crate::{cluster, requests, storage};
 
 /// How long leadership transfers may delay a shutdown.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(3);
+const HAND_OVER_PAUSE: Duration = Duration::from_millis(20);
 /// How long a shutdown waits for pending responses to other nodes to be sent.
 const TRANSPORT_GRACE: Duration = Duration::from_secs(2);
 
@@ -111,7 +112,16 @@ impl Node {
                 .resign(&crate::requests::advisory::host(self))
                 .await;
             self.inner.transactions.coordinators.drain().await;
-            if tokio::time::timeout(HAND_OVER_WITHIN, self.cluster().hand_over()).await.is_err() {
+            self.inner.transactions.locks.begin_to_stop();
+            let handing_over = async {
+                self.cluster().hand_over().await;
+                // A transfer to this node may have been under way.
+                while self.shards().iter().any(LocalShard::has_rows_to_bequeath) {
+                    tokio::time::sleep(HAND_OVER_PAUSE).await;
+                    self.cluster().hand_over().await;
+                }
+            };
+            if tokio::time::timeout(HAND_OVER_WITHIN, handing_over).await.is_err() {
                 tracing::info!(
                     "leadership transfer timed out: some shards have no leader until the next \
                      election"

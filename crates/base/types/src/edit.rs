@@ -97,7 +97,7 @@ pub enum Guard {
     None,
     /// The row must have exactly this stored value, or must not exist.
     Value(Option<Bytes>),
-    /// Whether the edit must change its row, or must not. Only the logs of 0.4.0 have this guard.
+    /// Whether the edit must change its row, or must not.
     Changes(bool),
     /// The row must have this value, whose entry the transaction points to it. Like the next guard,
     /// it must follow all writes to the row.

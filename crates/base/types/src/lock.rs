@@ -145,6 +145,7 @@ impl LockQueues {
     pub fn deadlocked(mut self) -> Vec<Lock> {
         let holders = owners(self.iter().filter(|lock| lock.is_granted));
         let mut victims = Vec::new();
+        self.finish_transactions();
         loop {
             let waiters = self.iter().filter(|lock| !lock.is_granted);
             let waits_for: BTreeMap<_, _> = waiters
@@ -169,10 +170,37 @@ impl LockQueues {
         }
     }
 
+    /// Removes the connections that only wait for transactions which can finish. Unlike the general
+    /// search, this is fast for a long line of waiters.
+    fn finish_transactions(&mut self) {
+        self.retain(|_| true);
+        let mut waits = BTreeMap::<Owner, usize>::new();
+        let mut dependents = BTreeMap::<Owner, Vec<Owner>>::new();
+        for (key, queue) in &self.0 {
+            let holder =
+                queue.first().filter(|it| it.is_granted && key.kind == LockKind::Transaction);
+            for lock in queue {
+                *waits.entry(lock.owner()).or_default() += usize::from(!lock.is_granted);
+                if let Some(holder) = holder.filter(|_| !lock.is_granted) {
+                    dependents.entry(holder.owner()).or_default().push(lock.owner());
+                }
+            }
+        }
+        let mut finished = Vec::from_iter(waits.iter().filter(|it| *it.1 == 0).map(|it| *it.0));
+        while let Some(owner) = finished.pop() {
+            for waiter in dependents.remove(&owner).unwrap_or_default() {
+                let left = waits.entry(waiter).and_modify(|count| *count -= 1).or_default();
+                finished.extend((*left == 0).then_some(waiter));
+            }
+        }
+        self.retain(|lock| waits.get(&lock.owner()) != Some(&0));
+    }
+
+    /// Also removes the queues in which nothing conflicts.
     fn retain(&mut self, keeps: impl Fn(&Lock) -> bool) {
         self.0.retain(|_, queue| {
             queue.retain(&keeps);
-            !queue.is_empty()
+            queue.iter().any(|lock| lock.mode == LockMode::Exclusive)
         });
     }
 }
@@ -234,5 +262,22 @@ mod tests {
         assert_eq!(found, [(1, vec![2]), (3, vec![1, 2, 1]), (4, vec![1, 3])]);
         let holders = [(1, [2].into()), (3, [1, 2].into()), (4, BTreeSet::new())];
         assert_eq!(queues.blocking_holders(), holders.into());
+    }
+
+    #[test]
+    fn a_long_line_behind_a_transaction_is_a_deadlock_only_if_it_closes() {
+        let lock = |process_id: i32, of: i32| Lock {
+            token: u64::from(process_id.unsigned_abs()) * 2 + u64::from(process_id != of),
+            node: NodeId::new(1),
+            process_id,
+            key: LockKey { bits: of.unsigned_abs().into(), kind: LockKind::Transaction },
+            mode: if process_id == of { LockMode::Exclusive } else { LockMode::Shared },
+            since: Timestamp::from_micros(process_id.into()),
+            is_granted: process_id == of,
+        };
+        let line = (1..10_000).flat_map(|id| [lock(id, id), lock(id, 0), lock(id, id - 1)]);
+        assert_eq!(LockQueues::from_iter(line.chain([lock(0, 0)])).deadlocked(), []);
+        let cycle = [lock(0, 0), lock(1, 1), lock(0, 1), lock(1, 0), lock(1, 7)];
+        assert_eq!(LockQueues::from_iter(cycle).deadlocked(), [lock(1, 0)]);
     }
 }

@@ -12,7 +12,7 @@ use breccia_postgres_dialect::write::{Isolation, outdated};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_resources::memory::Reservation;
 use breccia_types::limits::TRANSACTION_COMMANDS_MAX;
-use breccia_types::lock::RowMode;
+use breccia_types::lock::{RowMode, TableMode};
 use breccia_types::{Table, TableId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -30,6 +30,10 @@ use crate::{Request, Statements, Transaction};
 const WINDOW_MIN: usize = 16;
 const WINDOW_GROWTH: usize = 4;
 
+/// After many skipped rows, a call requests further ones, which it may have to release again.
+const SKIPS_PER_SPARE: usize = 16;
+const SPARES_MAX: usize = 1_024;
+
 type Rows = Vec<Vec<Value>>;
 
 /// One execution of a [`LockingQuery`].
@@ -43,13 +47,11 @@ struct Search<'a> {
     stamp: u64,
 }
 
-/// The relation of a candidate to its rows, once they have been requested.
+/// What has become of a row that was requested.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Locked,
     Skipped,
-    /// A row is locked, but is no longer the one from which the candidate was computed.
-    Changed,
 }
 
 impl Statements {
@@ -136,6 +138,7 @@ impl<'a> Search<'a> {
             }
             statements.check_lockable(&table)?;
             statements.check_may_write(&table.name)?;
+            statements.lock_for_use(transaction, &table, TableMode::RowShare, request).await?;
             tables.push(table);
         }
         Ok(Self { statements, query, tables, transaction, request, stamp: transaction.tick() })
@@ -202,31 +205,37 @@ impl<'a> Search<'a> {
         let mut candidates = candidates.into_iter();
         let mut verdicts = Vec::from_iter(self.tables.iter().map(|_| BTreeMap::new()));
         let mut locked = Vec::new();
+        let count = candidates.len();
         while locked.len() < wanted && candidates.len() > 0 {
-            let mut batch = Vec::from_iter(candidates.by_ref().take(wanted - locked.len()));
+            let spare =
+                ((count - candidates.len() - locked.len()) / SKIPS_PER_SPARE).min(SPARES_MAX);
+            let size = (wanted - locked.len()).saturating_add(spare);
+            let mut batch = Vec::from_iter(candidates.by_ref().take(size));
             for (at, verdicts) in verdicts.iter_mut().enumerate() {
-                self.lock_in_table(at, &batch, verdicts).await?;
-                if verdicts.values().any(|verdict| *verdict == Verdict::Changed) {
+                if !self.lock_in_table(at, &batch, verdicts).await? {
                     return Ok(None);
                 }
-                let verdict = |row: &Vec<Value>| verdicts.get(&self.key_of(row, at).ok()?).copied();
-                batch.retain(|row| verdict(row) == Some(Verdict::Locked));
+                batch.retain(|row| {
+                    self.key_of(row, at).is_ok_and(|it| verdicts.get(&it) == Some(&Verdict::Locked))
+                });
             }
             locked.append(&mut batch);
         }
+        locked.truncate(wanted);
         Ok(Some(locked))
     }
 
     /// Adds the verdicts on the rows that some candidates have in the locked table at a position.
+    /// Returns `false` if a row is no longer the one from which its candidate was computed.
     async fn lock_in_table(
         &self,
         at: usize,
         batch: &[Vec<Value>],
         verdicts: &mut BTreeMap<Bytes, Verdict>,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let Some((table, locked)) = self.tables.get(at).zip(self.query.locking.tables.get(at))
         else {
-            return Ok(());
+            return Ok(true);
         };
         let (mut wishes, mut shown) = (Vec::new(), Vec::new());
         for row in batch {
@@ -249,8 +258,11 @@ impl<'a> Search<'a> {
                 _ if self.transaction.has_row(table.id, &key) => true,
                 None => false,
                 Some(row) => {
+                    // This mode allows updates, which are no reason to fail or to skip a row.
+                    let is_final =
+                        self.transaction.has_snapshot() || locked.patience == Patience::Skip;
                     row.value == shown
-                        || mode == RowMode::KeyShare
+                        || (mode == RowMode::KeyShare && is_final)
                         || decoder.shows(table, row, &shown)
                 }
             };
@@ -267,11 +279,11 @@ impl<'a> Search<'a> {
                 }
                 // Its writer held it while this query ran.
                 Patience::Skip => Verdict::Skipped,
-                Patience::Wait | Patience::NoWait => Verdict::Changed,
+                Patience::Wait | Patience::NoWait => return Ok(false),
             };
             verdicts.insert(key, verdict);
         }
-        Ok(())
+        Ok(true)
     }
 
     fn key_of(&self, candidate: &[Value], at: usize) -> Result<Bytes> {

@@ -24,6 +24,7 @@ use breccia_postgres_dialect::write::{
     Drawn, Isolation, LIGHT_BYTES_MAX, Operation, Outcome, Write,
 };
 use breccia_postgres_values::{Error, Result, SqlState, Value};
+use breccia_types::lock::TableMode;
 use breccia_types::transaction::Step;
 use breccia_types::{Actor, RequestError, Right, Table, TableId};
 use futures::future::{BoxFuture, FutureExt};
@@ -192,8 +193,9 @@ impl Execution<'_> {
         {
             return Ok(outcome);
         }
-        // A statement by itself needs no locks unless it meets another write.
+        // A statement by itself needs no locks on rows unless it meets another write.
         if self.request.transaction.is_none()
+            && self.write.is_by_key()
             && !self.write.locks_rows
             && let Some(outcome) = self.attempt_unlocked().await?
         {
@@ -205,6 +207,8 @@ impl Execution<'_> {
     async fn attempt_unlocked(&self) -> Result<Option<Outcome>> {
         let mut list = match self.plan().await {
             Ok(list) => list,
+            // An open transaction may be about to delete the other row.
+            Err(error) if error.state() == SqlState::UNIQUE_VIOLATION => return Ok(None),
             Err(error) => return self.confirm(error).boxed().await.map(Some),
         };
         let steps = list.take_steps(&self.table);
@@ -212,33 +216,63 @@ impl Execution<'_> {
     }
 
     async fn lock_and_write(&self) -> Result<Outcome> {
-        let begin = || self.statements.begin(Isolation::ReadCommitted, self.request.account);
-        let mut transaction = self.request.transaction.map_or_else(begin, Arc::clone);
-        let is_alone = self.request.transaction.is_none();
+        if let Some(transaction) = self.request.transaction {
+            return self.write_in(&mut Arc::clone(transaction)).await;
+        }
+        let mut own = self.begin();
+        let result = self.write_in(&mut own).await;
+        let has_committed =
+            matches!(result, Ok(Outcome::Done(_))) && own.has_written(self.table.id);
+        own.locks.release_all(has_committed).done().await;
+        result
+    }
+
+    fn begin(&self) -> Arc<Transaction> {
+        self.statements.begin(Isolation::ReadCommitted, self.request.account)
+    }
+
+    async fn lock_table(&self, transaction: &Transaction) -> Result<bool> {
+        let mode = TableMode::RowExclusive;
+        self.statements.lock_for_use(transaction, &self.table, mode, self.request).await
+    }
+
+    async fn write_in(&self, transaction: &mut Arc<Transaction>) -> Result<Outcome> {
+        let (is_alone, is_by_key) = (self.request.transaction.is_none(), self.write.is_by_key());
+        if is_alone && !is_by_key && !self.write.locks_rows {
+            self.lock_table(transaction).await?;
+            if let Some(outcome) = self.attempt_unlocked().await? {
+                return Ok(outcome);
+            }
+        }
         let mut pauses =
             std::iter::repeat_n(None, PROMPT_ATTEMPTS).chain(BACKOFF.build().map(Some));
         let (mut first_pause, mut had_duplicate) = (None, false);
-        let result = loop {
-            let attempt = self.attempt_locked(&transaction, &mut had_duplicate).await;
-            if let Some(result) = attempt.transpose() {
-                break result;
+        loop {
+            // A statement by key reads no row before it locks it, and that locks the table too.
+            if !is_by_key {
+                self.lock_table(transaction).await?;
             }
-            // Its commit has failed.
-            if is_alone && transaction.has_written(self.table.id) {
-                transaction = begin();
+            match self.attempt_locked(transaction, &mut had_duplicate).await? {
+                // It has found nothing to change, but the holder of the table may have added it.
+                Some(Outcome::Done(_))
+                    if is_by_key
+                        && !(is_alone || transaction.has_written(self.table.id))
+                        && self.lock_table(transaction).await? => {}
+                Some(outcome) => return Ok(outcome),
+                // Its commit has failed.
+                None if is_alone && transaction.has_written(self.table.id) => {
+                    *transaction = self.begin();
+                }
+                None => {}
             }
             let Some(pause) = pauses.next().flatten() else { continue };
             if first_pause.get_or_insert_with(Instant::now).elapsed() > CONTENTION_TIMEOUT {
                 let message = "concurrent writes kept changing the rows of this statement";
-                break Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
+                return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
                     .with_hint("Run it again, change fewer rows, or use the non-atomic mode."));
             }
             sleep(pause.mul_f64(rand::random())).await;
-        };
-        if is_alone {
-            transaction.locks.release_all(matches!(result, Ok(Outcome::Done(_)))).done().await;
         }
-        result
     }
 
     /// Returns `None` if a row has changed since the planning.

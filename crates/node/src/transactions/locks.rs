@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use breccia_replication::raft::ChangeError;
@@ -38,6 +39,7 @@ pub(crate) struct Locks {
     pub(super) owners: Owners,
     list: Rpc<(), Vec<Lock>>,
     bequeath: Rpc<Succession, ()>,
+    is_stopping: AtomicBool,
 }
 
 /// Why a lock was not taken.
@@ -85,8 +87,8 @@ impl Locks {
         list: Rpc<(), Vec<Lock>>,
         bequeath: Rpc<Succession, ()>,
     ) -> Self {
-        let (advisory, owners) = Default::default();
-        Self { cluster, advisory, owners, list, bequeath }
+        let (advisory, owners, is_stopping) = Default::default();
+        Self { cluster, advisory, owners, list, bequeath, is_stopping }
     }
 
     /// Returns the locks that this node's clients hold or wait for.
@@ -188,13 +190,10 @@ impl Locks {
         let bequeathed = shard.bequeath_rows();
         if let Some((_, bequest, term)) = bequeathed.as_ref().filter(|it| !it.1.is_empty()) {
             let heir = shard.group.group_status().members.voters.get(&to).copied();
-            self.send(
-                shard,
-                heir.filter(|node| *node != self.cluster.node),
-                bequest,
-                Some(term + 1),
-            )
-            .await;
+            let heir = heir.filter(|node| *node != self.cluster.node);
+            if !self.send(shard, heir, bequest, Some(term + 1)).await {
+                return Err(ChangeError::Silent { replica: to });
+            }
         }
         shard.group.transfer_leader(to).await
     }
@@ -211,19 +210,26 @@ impl Locks {
         Some(handover)
     }
 
+    /// Refuses further row locks, and with them the leadership of their shards.
+    pub(crate) fn begin_to_stop(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns whether all heirs have the locks.
     async fn send(
         &self,
         shard: &LocalShard,
         heirs: impl IntoIterator<Item = NodeId>,
         bequest: &Bequest,
         term: Option<u64>,
-    ) {
+    ) -> bool {
         let succession = Succession { shard: shard.id(), term, bequest: bequest.encode() };
         let send = |node| (self.bequeath)(node, succession.clone(), BEQUEATHED_WITHIN);
-        for error in join_all(heirs.into_iter().map(send)).await.into_iter().filter_map(Result::err)
-        {
-            tracing::warn!(shard = %shard.id(), %error, "cannot pass row locks on");
-        }
+        let results = join_all(heirs.into_iter().map(send)).await;
+        let failure = results.into_iter().find_map(Result::err);
+        failure
+            .map(|error| tracing::info!(shard = %shard.id(), %error, "cannot pass row locks on"))
+            .is_none()
     }
 
     /// Receives what another node has sent with [`Locks::transfer`] or
@@ -237,6 +243,9 @@ impl Locks {
         let local =
             shards.get(&shard).ok_or_else(|| format!("this node has no replica of {shard}"))?;
         match term {
+            Some(_) if self.is_stopping.load(Ordering::SeqCst) => {
+                return Err("this node is stopping".to_owned());
+            }
             Some(term) => local.data.waits.inherit_rows(&bequest, &(0..=u16::MAX), term),
             None => local.data.waits.keep_for_children(bequest),
         }

@@ -121,6 +121,7 @@ impl TransactionMetrics {
         }
         for shard in handle.cluster.shards.load().values() {
             let counters = shard.data.waits.counters();
+            metrics.locks += counters.open_locks;
             metrics.lock_waits += counters.waits;
             metrics.lock_timeouts += counters.timeouts;
             metrics.lock_wait_time += Duration::from_micros(counters.wait_micros);

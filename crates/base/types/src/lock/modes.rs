@@ -103,6 +103,12 @@ impl TableMode {
         Self::AccessExclusive,
     ];
 
+    /// Whether statements take this mode by themselves. No two such modes conflict.
+    #[must_use]
+    pub const fn is_weak(self) -> bool {
+        matches!(self, Self::AccessShare | Self::RowShare | Self::RowExclusive)
+    }
+
     /// Whether two transactions exclude each other in these modes.
     #[must_use]
     pub const fn conflicts_with(self, other: Self) -> bool {

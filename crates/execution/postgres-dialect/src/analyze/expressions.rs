@@ -210,9 +210,12 @@ impl<'a> Analyzer<'a> {
         syntax: &'a ast::Query,
         position: ast::Position,
     ) -> Result<Expr> {
-        let query = self.query(syntax)?;
+        let mut query = self.query(syntax)?;
         let only = match query.outputs.as_slice() {
             _ if usage == Usage::Exists => {
+                if query.locking.is_some() {
+                    query.limit.get_or_insert(Expr::constant(Value::Int(1), Type::INT8));
+                }
                 return Ok(boolean(ExprKind::Subquery(Box::new(Subquery {
                     kind: SubqueryKind::Exists,
                     query: *query,

@@ -57,6 +57,7 @@ impl Analyzer<'_> {
             match leaf.source {
                 // PostgreSQL does not lock these either.
                 Source::Cte { .. } | Source::Function { .. } => {}
+                Source::Subquery { query, .. } if has_no_source(query) => {}
                 _ if leaf.is_optional => {
                     return Err(unsupported("on the nullable side of an outer join"));
                 }
@@ -120,6 +121,14 @@ fn plain_select(query: &Query) -> std::result::Result<&Select, &'static str> {
         Body::Select(it) => Ok(it),
         Body::Values(_) => Err("with VALUES"),
         Body::SetOperation(_) => Err("with UNION, INTERSECT or EXCEPT"),
+    }
+}
+
+fn has_no_source(query: &Query) -> bool {
+    match &query.body {
+        Body::Select(select) => select.from.is_none(),
+        Body::Values(_) => true,
+        Body::SetOperation(_) => false,
     }
 }
 

@@ -9,7 +9,7 @@ use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_resources::memory::REQUEST_COPIES;
 use breccia_shard::kv::condition::tag_of;
 use breccia_types::edit::{Action, Edit, Guard, IfAbsent, IfPresent};
-use breccia_types::kv::Expiry;
+use breccia_types::kv::{Expiry, Row};
 use breccia_types::limits::TRANSACTION_BYTES_MAX;
 use breccia_types::lock::RowMode;
 use breccia_types::transaction::Step;
@@ -95,9 +95,22 @@ impl Transaction {
         let has_room = 2 * buffer.size().bytes <= TRANSACTION_BYTES_MAX;
         let mut steps = Vec::new();
         for log in buffer.logs.values().filter(|log| only.is_none_or(|only| only == log.table.id)) {
-            // The claims of unique values are planned from the old rows, which this saves reading.
             let schema = self.node.catalog().schema_of(log.table.id);
-            log.add_steps(has_room && schema.is_some_and(|it| it.has_uniques()), &mut steps);
+            let guard = |entry: &Entry, stored: &Row| match &schema {
+                // A rewrite does not wait for locks.
+                Some(schema) if !schema.rewrites().is_empty() => Guard::Changes(true),
+                // The claims of unique values are planned from the old row, which this saves reading.
+                Some(schema)
+                    if has_room
+                        && schema.has_uniques()
+                        && entry.row.value.is_some()
+                        && entry.edit.reads() =>
+                {
+                    Guard::Value(Some(stored.value.clone()))
+                }
+                _ => tag_of(log.table.to_ref().kind, stored).map_or(Guard::None, Guard::Tag),
+            };
+            log.add_steps(guard, &mut steps);
         }
         steps
     }
@@ -199,7 +212,7 @@ impl Transaction {
 impl Log {
     /// Adds the steps that store each row's last value. They fail if the committed row has changed
     /// despite its lock, as it does by expiring.
-    fn add_steps(&self, sends_old_rows: bool, steps: &mut Vec<TableStep>) {
+    fn add_steps(&self, guard_of: impl Fn(&Entry, &Row) -> Guard, steps: &mut Vec<TableStep>) {
         let table = self.table.to_ref();
         let mut last = Arc::new(Action::default());
         let mut add = |entry: &Entry, (if_absent, if_present), guard| {
@@ -219,23 +232,17 @@ impl Log {
                 add(entry, if entry.row.value.is_some() { insert } else { nothing }, Guard::None);
                 continue;
             };
-            let tag = tag_of(table.kind, stored).map_or(Guard::None, Guard::Tag);
+            let guard = guard_of(entry, stored);
             // A replaced row would keep its expiry.
             let drops_expiry =
                 entry.was_deleted && entry.expiry == Expiry::Never && stored.expires_at.is_some();
             if entry.row.value.is_none() || drops_expiry {
-                add(entry, (IfAbsent::Skip, IfPresent::Delete), tag);
+                add(entry, (IfAbsent::Skip, IfPresent::Delete), guard);
                 if entry.row.value.is_some() {
                     add(entry, insert, Guard::None);
                 }
-            } else if sends_old_rows && entry.edit.reads() {
-                add(
-                    entry,
-                    (IfAbsent::Skip, IfPresent::Replace),
-                    Guard::Value(Some(stored.value.clone())),
-                );
             } else {
-                add(entry, (IfAbsent::Skip, IfPresent::Replace), tag);
+                add(entry, (IfAbsent::Skip, IfPresent::Replace), guard);
             }
         }
     }

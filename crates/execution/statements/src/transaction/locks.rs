@@ -12,6 +12,7 @@ use breccia_types::kv::Row;
 use breccia_types::lock::{RowMode, TableMode};
 use breccia_types::{RequestError, Right, Table, TableId, TableKind};
 use bytes::Bytes;
+use futures::FutureExt;
 
 use super::commit::{conflict, placeholder};
 use super::statement::{failed_read, rejection};
@@ -37,23 +38,59 @@ impl Statements {
         let right = if mode == TableMode::AccessShare { Right::Read } else { Right::Write };
         for name in names {
             self.node.access().check_right_on(right, name).map_err(definite)?;
-            let table = self.node.table(name).await.map_err(definite)?;
-            // This mode only waits for another one, which such a table cannot have.
-            let lockable = self.node.transactions().check_table(&table).map_err(definite);
-            if transaction.is_private(table.id)
-                || (mode == TableMode::AccessShare && lockable.is_err())
-            {
-                continue;
-            }
-            lockable?;
-            let options = request.lock_options(transaction.tick());
-            let locking = transaction.locks.lock_table(table.to_ref(), mode, options, waits);
-            if !request.interruptible(async { locking.await.map_err(error_of_lock) }).await? {
-                let message = format!("could not obtain lock on relation \"{name}\"");
-                return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
+            let mut table = self.node.table(name).await.map_err(definite)?;
+            // The holder may have replaced the table.
+            while self.lock_table(transaction, &table, (mode, waits), request).await? {
+                let present = self.node.catalog().table_now(name).await.map_err(definite)?;
+                if std::mem::replace(&mut table, present).id == table.id {
+                    break;
+                }
             }
         }
         Ok(())
+    }
+
+    /// Takes the lock that a statement needs before it reads a table. Returns whether it has waited.
+    pub(crate) async fn lock_for_use(
+        &self,
+        transaction: &Transaction,
+        table: &Table,
+        mode: TableMode,
+        request: Request<'_>,
+    ) -> Result<bool, Error> {
+        if self.node.transactions().check_table(table).is_err() {
+            return Ok(false);
+        }
+        self.lock_table(transaction, table, (mode, true), request).await
+    }
+
+    /// Returns whether another transaction has held the table, or has dropped it.
+    async fn lock_table(
+        &self,
+        transaction: &Transaction,
+        table: &Table,
+        (mode, waits): (TableMode, bool),
+        request: Request<'_>,
+    ) -> Result<bool, Error> {
+        // This mode only waits for another one, which such a table cannot have.
+        let lockable = self.node.transactions().check_table(table).map_err(definite);
+        if transaction.is_private(table.id)
+            || transaction.locks.holds_table(table.id, mode)
+            || (mode == TableMode::AccessShare && lockable.is_err())
+        {
+            return Ok(false);
+        }
+        lockable?;
+        let options = request.lock_options(transaction.tick());
+        let locking = transaction.locks.lock_table(table.to_ref(), mode, options, waits);
+        match request.interruptible(locking.map(Ok::<_, Error>)).await? {
+            Ok(true) if !waits => {
+                let message = format!("could not obtain lock on relation \"{}\"", table.name);
+                Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message))
+            }
+            Err(LockError::Request(RequestError::TableDropped { .. })) => Ok(true),
+            result => result.map_err(error_of_lock),
+        }
     }
 
     /// Fails unless a locking clause can name a table.
@@ -206,6 +243,24 @@ impl Transaction {
             latest.clone_from(visible);
         }
         Ok(rows)
+    }
+
+    /// Waits for the other transactions that have written the keys of proposed rows.
+    pub(crate) async fn lock_keys(
+        &self,
+        table: &Arc<Table>,
+        proposed: &[Edit],
+        request: Request<'_>,
+    ) -> Result<()> {
+        self.node.transactions().admit(table, proposed).await?;
+        let keys = proposed
+            .iter()
+            .map(|edit| &edit.key)
+            .filter(|key| self.needs_lock(table.id, key, RowMode::Insert));
+        let rows = Vec::from_iter(keys.map(|key| (key.clone(), RowMode::Insert)));
+        self.lock_rows(table, &rows, request.lock_options(self.tick()), &mut |_, _| true)
+            .await
+            .map(drop)
     }
 
     /// Waits for the other transactions that take or give up these unique values.

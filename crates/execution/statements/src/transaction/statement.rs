@@ -1,13 +1,11 @@
 //! Adds a statement to a transaction, and reads the rows on which its result depends.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use breccia_node::Identity;
 use breccia_postgres_values::{Error, SqlState};
 use breccia_schema::{UniqueValue, violation};
 use breccia_shard::typed::RowCodec;
-use breccia_shard::unique::{ENTRIES, EntryId};
 use breccia_types::edit::{Changed, Edit, IfPresent};
 use breccia_types::kv::Row;
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
@@ -174,18 +172,8 @@ impl Transaction {
         &self,
         table: &Arc<Table>,
         values: &[UniqueValue],
-        request: Request<'_>,
     ) -> Result<Vec<Option<Row>>> {
-        let options = request.lock_options(self.tick());
-        self.lock_values(table.id, values, options).await?;
         let mut rows = self.unbuffered_holders(table, values).await?;
-        // A taken value must not stay locked while the statement waits for the row that has it.
-        let free = values.iter().zip(&rows).filter(|(_, row)| row.is_none());
-        let free = HashSet::<Bytes>::from_iter(
-            free.map(|(&value, _)| EntryId { table: table.id, value }.key()),
-        );
-        let keeps = |of, key: &Bytes| of != ENTRIES.table.id || free.contains(key);
-        self.locks.release_from(options.stamp, keeps).done().await;
         let mut buffer = self.buffer.lock();
         buffer.has_arbitrated = true;
         let Some(log) = buffer.logs.get(&table.id) else { return Ok(rows) };

@@ -137,7 +137,7 @@ impl Execution<'_> {
         values.sort_unstable();
         values.dedup();
         let rows = match self.request.transaction {
-            Some(transaction) => transaction.holders(&self.table, &values, self.request).await,
+            Some(transaction) => transaction.holders(&self.table, &values).await,
             None => self.statements.node.transactions().holders(&self.table, &values).await,
         };
         let pairs = values.into_iter().zip(rows.map_err(definite)?);

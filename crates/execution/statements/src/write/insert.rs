@@ -17,6 +17,7 @@ use futures::{FutureExt, TryStreamExt};
 use super::edits::EditList;
 use super::guarded::{Guarded, Match};
 use super::{Execution, allows_short_path};
+use crate::errors::definite;
 use crate::load::Batches;
 use crate::rows::draw;
 
@@ -146,6 +147,17 @@ impl Execution<'_> {
 
     /// The general form, which reads the existing rows and resolves each conflict on this node.
     async fn resolve(&self, insert: &Arc<Insert>, proposed: &[Edit]) -> Result<EditList> {
+        let result = self.resolve_now(insert, proposed).await;
+        let is_duplicate =
+            result.as_ref().is_err_and(|it| it.state() == SqlState::UNIQUE_VIOLATION);
+        let Some(transaction) = self.request.transaction.filter(|_| is_duplicate) else {
+            return result;
+        };
+        transaction.lock_keys(&self.table, proposed, self.request).await.map_err(definite)?;
+        self.resolve_now(insert, proposed).await
+    }
+
+    async fn resolve_now(&self, insert: &Arc<Insert>, proposed: &[Edit]) -> Result<EditList> {
         if !insert.arbiters.uniques.is_empty() {
             return self.arbitrate(insert, proposed).boxed().await;
         }

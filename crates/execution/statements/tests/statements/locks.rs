@@ -132,6 +132,51 @@ async fn a_transaction_by_key_takes_its_turn_at_a_row_that_is_never_free() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_table_lock_waits_for_a_query_that_moves_on_to_another_row() {
+    let client = Client::new(&node().await);
+    script(&client, FILL).await;
+    for first in 1..=8 {
+        let writer = begin(&client, &format!("update t set n = 0 where id = {first}")).await;
+        let [reader, locker] = [(); 2].map(|()| client.begin(ReadCommitted));
+        let reading =
+            reader.start("select id from t where n > 0 order by id limit 1 for update").await;
+        let locking = locker.start("lock table t in exclusive mode").await;
+        script(&writer, "commit").await;
+        assert_eq!(reading.await.unwrap(), (first + 1).to_string());
+        let waits = async || client.node.transactions().locks().iter().any(|it| !it.is_granted);
+        script(&reader, "update t set n = n where id > 20").await;
+        wait_until("the table lock waits", waits).await;
+        assert!(!locking.is_finished());
+        script(&reader, "commit").await;
+        assert_eq!(locking.await.unwrap(), "LOCK TABLE");
+        script(&locker, "commit").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pass_waits_for_a_lock_without_holding_back_other_writes() {
+    let client = Client::new(&node().await);
+    script(&client, FILL).await;
+    let holder = begin(&client, "update t set n = 100 where id = 1").await;
+    let mut bulk = client.clone();
+    bulk.options.is_non_atomic = true;
+    let writing = async {
+        wait_until("a page waits", async || client.node.transactions().metrics().lock_waiters > 0)
+            .await;
+        let table = client.node.table("t").await.unwrap();
+        for id in 41..60 {
+            let put =
+                table.put(format!("{id:019}").into(), format!(r#"{{"id":{id},"n":0}}"#).into());
+            client.node.write(&table, put, None).await.unwrap();
+        }
+        assert_eq!(client.node.transactions().metrics().lock_timeouts, 0);
+        script(&holder, "commit").await;
+    };
+    tokio::join!(script(&bulk, "update t set n = n + 1 where n > 0"), writing);
+    script(&client, "select n from t where id = 1 => 101").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lock_waits_for_the_writes_that_are_in_the_log() {
     let client = Client::new(&node().await);
     script(&client, FILL).await;

@@ -14,20 +14,23 @@ use super::{Owner, Target, Want};
 pub(super) struct Holders {
     /// The holders of each row. An owner is listed once for each of its locks.
     pub(super) rows: BTreeMap<Bytes, Vec<(Owner, RowMode)>>,
-    /// The locks of `lock table`.
+    /// The strong locks of `lock table`.
     pub(super) whole: Vec<(Owner, TableMode)>,
-    /// The number of row locks that imply each owner's mode on the table.
+    /// The number of each owner's locks that have or imply a weak mode on the table.
     pub(super) implied: HashMap<(Owner, TableMode), usize>,
     slots: HashMap<Slot, usize>,
 }
 
 impl Holders {
     pub(super) fn is_empty(&self) -> bool {
-        self.rows.is_empty() && self.whole.is_empty()
+        self.implied.is_empty() && self.whole.is_empty()
     }
 
     pub(super) fn add(&mut self, owner: Owner, want: &Want) {
         match &want.target {
+            Target::Table(mode) if mode.is_weak() => {
+                *self.implied.entry((owner, *mode)).or_default() += 1;
+            }
             Target::Table(mode) => self.whole.push((owner, *mode)),
             Target::Row(key, mode) => {
                 let holders = self.rows.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1));
@@ -40,6 +43,7 @@ impl Holders {
 
     pub(super) fn remove(&mut self, owner: Owner, want: Want) {
         match want.target {
+            Target::Table(mode) if mode.is_weak() => decrement(&mut self.implied, (owner, mode)),
             Target::Table(mode) => remove_one(&mut self.whole, &(owner, mode)),
             Target::Row(key, mode) => {
                 if let btree_map::Entry::Occupied(mut row) = self.rows.entry(key) {

@@ -110,6 +110,11 @@ impl Target {
         }
     }
 
+    /// Whether all shards have this lock. Any other is only in the shard of its slot.
+    pub(crate) const fn is_everywhere(&self) -> bool {
+        !self.table_mode().is_weak()
+    }
+
     pub(crate) const fn table_mode(&self) -> TableMode {
         match self {
             Self::Row(_, mode) => mode.of_table(),

@@ -184,7 +184,7 @@ impl RowLockTable {
         for BequeathedPart { owner, token, holds } in &bequest.0 {
             inherited.parts.insert(*owner, Part::new(*token, since));
             for (table, want) in holds {
-                if want.target.key().is_none() || slots.contains(&want.slot.get()) {
+                if want.target.is_everywhere() || slots.contains(&want.slot.get()) {
                     inherited.add(*owner, *table, want.clone());
                 }
             }
@@ -227,7 +227,7 @@ impl RowLockTable {
         // A `lock table` that conflicts with what the owner holds waits for it in some shard.
         let whole = holders.into_iter().flat_map(|it| &it.whole).copied().chain(waiting);
         let whole = whole.filter(move |(_, mode)| !held.exclude(*mode));
-        let implied = holders.filter(|_| want.target.key().is_none());
+        let implied = holders.filter(|_| want.target.is_everywhere());
         let implied = implied.into_iter().flat_map(|it| it.implied.keys()).copied();
         let of_table = whole.chain(implied).filter(move |(_, mode)| mode.conflicts_with(wanted));
         let row = match &want.target {
@@ -269,8 +269,8 @@ impl Part {
 impl Request {
     const fn for_table(&self) -> Option<(TableId, Owner, TableMode)> {
         match self.want.target {
-            Target::Table(mode) => Some((self.table, self.owner, mode)),
-            Target::Row(..) => None,
+            Target::Table(mode) if !mode.is_weak() => Some((self.table, self.owner, mode)),
+            _ => None,
         }
     }
 }

@@ -89,6 +89,8 @@ pub(crate) struct WaitCounters {
     /// The number of requests that are waiting, and how long the first of them has waited.
     pub(crate) waiting: u64,
     pub(crate) longest: Duration,
+    /// The number of locks that open transactions hold.
+    pub(crate) open_locks: u64,
     /// The number of waits that have begun.
     pub(crate) waits: u64,
     /// The total duration of the waits that have ended.
@@ -133,6 +135,7 @@ impl Waits {
         WaitCounters {
             waiting: state.waiting().count() as u64,
             longest: state.waiting().map(|it| it.since.elapsed()).max().unwrap_or_default(),
+            open_locks: state.open.table.locks() as u64,
             ..state.counters
         }
     }

@@ -9,6 +9,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use breccia_replication::ProposeError;
+use breccia_replication::raft::Leadership;
+use breccia_shard::passes;
 use breccia_shard::transactions::{Attempt, Claim, LockMode, LockTable};
 use breccia_types::limits::SHARD_LOCKS_MAX;
 use breccia_types::{Command, TableId};
@@ -83,7 +85,7 @@ impl LocalShard {
             let _ = timeout(POLL, wait.notified()).await;
         };
         let wants = call.wants.iter().zip(&granted.wants).filter(|(_, is_granted)| **is_granted);
-        let claims = Vec::from_iter(wants.map(|(want, _)| claim_of(call.table.id, want)));
+        let claims = Vec::from_iter(wants.filter_map(|(want, _)| claim_of(call.table.id, want)));
         if !claims.is_empty() {
             self.await_earlier_writes(claims).await?;
         }
@@ -150,6 +152,16 @@ impl LocalShard {
         })
     }
 
+    /// Whether this replica has locks that another could take over, or is about to lead with some.
+    pub(crate) fn has_rows_to_bequeath(&self) -> bool {
+        let status = self.group.group_status();
+        let open = &mut self.data.waits.state.write().open;
+        let follows = self.check_term(open).is_none()
+            && status.term >= open.term
+            && matches!(self.group.leadership(), Leadership::Other(Some(_)));
+        !(open.table.is_empty() || follows) && status.members.voters.len() > 1
+    }
+
     /// Stops granting and releasing locks. Returns the present ones and this leader's term.
     pub(crate) fn bequeath_rows(&self) -> Option<(Handover, Bequest, u64)> {
         let mut state = self.data.waits.state.write();
@@ -210,7 +222,11 @@ impl LocalShard {
         deadline: Option<Instant>,
     ) -> Result<Admission, WaitError> {
         let (waiter, admission) = self.waiter(state, &needs, commands, deadline)?;
-        state.open.parked.wait(needs.clone(), obstacle, Parked { waiter, needs });
+        // The page of a pass covers many free rows, and keeps no client's order. Like a read, it
+        // must hold back no write.
+        let is_page = waiter.commands.iter().any(|command| command.service == passes::SERVICE_ID);
+        let place = Needs { kind: if is_page { Kind::Read } else { needs.kind }, ..needs.clone() };
+        state.open.parked.wait(place, obstacle, Parked { waiter, needs });
         Ok(admission)
     }
 
@@ -280,9 +296,13 @@ impl AppliedLocks for Gate<'_> {
     }
 }
 
-fn claim_of(table: TableId, want: &Want) -> Claim {
+fn claim_of(table: TableId, want: &Want) -> Option<Claim> {
+    let (slot, mode) = (Some(want.slot), LockMode::Exclusive);
     match want.target.key().cloned() {
-        Some(key) => Claim::Row { table, key, slot: Some(want.slot), mode: LockMode::Exclusive },
-        None => Claim::Range { table, from: Bytes::new(), to: None },
+        Some(key) => Some(Claim::Row { table, key, slot, mode }),
+        None if want.target.is_everywhere() => {
+            Some(Claim::Range { table, from: Bytes::new(), to: None })
+        }
+        None => None,
     }
 }

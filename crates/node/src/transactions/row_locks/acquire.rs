@@ -201,7 +201,7 @@ impl Acquisition<'_> {
                 continue;
             };
             // A table counts as locked only once all shards have granted it.
-            if result.is_granted && want.target.key().is_some() {
+            if result.is_granted && !want.target.is_everywhere() {
                 ledger.grant(want.number);
             }
             self.row_bytes += result.row.as_ref().map_or(0, |row| row.value.len());

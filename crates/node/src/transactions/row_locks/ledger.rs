@@ -124,7 +124,7 @@ impl Ledger {
     pub(super) fn forgive_loss(&mut self, shard: ShardId) -> bool {
         let Some(part) = self.parts.get_mut(&shard) else { return false };
         let is_here =
-            |want: &Want| want.target.key().is_none() || part.slots.contains(&want.slot.get());
+            |want: &Want| want.target.is_everywhere() || part.slots.contains(&want.slot.get());
         if self.holds.values().any(|hold| hold.is_granted && is_here(&hold.want)) {
             return false;
         }

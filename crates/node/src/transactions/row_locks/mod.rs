@@ -6,6 +6,7 @@ mod ledger;
 mod owners;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -140,7 +141,8 @@ impl RowLocks {
         Ok(())
     }
 
-    /// Locks a table in all shards. Returns `false` if it is taken and the request does not wait.
+    /// Locks a table. Returns whether it was taken, in which case a request that does not wait has
+    /// failed.
     ///
     /// # Errors
     /// As [`RowLocks::lock_rows`].
@@ -153,26 +155,43 @@ impl RowLocks {
     ) -> BoxFuture<'_, Result<bool, LockError>> {
         Box::pin(async move {
             let Holder { locks, ledger, .. } = &*self.0;
-            let mut numbers = Vec::new();
-            // The second child of a split lacks the lock if the parent has not granted it.
-            let mut covered = 0;
-            while covered != locks.cluster.view.placement().shard_count() {
-                let placement = locks.cluster.view.placement();
-                covered = placement.shard_count();
-                let slots = placement.shards().filter_map(|(_, slots)| Slot::new(*slots.start()));
+            let mut was_taken = false;
+            loop {
+                let slots = self.0.slots_for(mode);
                 let want = |slot| {
                     ledger.lock().request(table.id, slot, Target::Table(mode), options.stamp)
                 };
-                let wants = slots.map(want).collect();
-                let results = self.acquire(table, wants, options, &mut |_, _| waits).await?;
-                if !results.iter().all(|it| it.is_granted) {
-                    return Ok(false);
+                let wants = slots.into_iter().map(want).collect();
+                let mut has_conflicted = false;
+                let mut on_conflict = |_, _: Option<&Row>| {
+                    has_conflicted = true;
+                    waits
+                };
+                let results = self.acquire(table, wants, options, &mut on_conflict).await?;
+                was_taken |= has_conflicted;
+                if mode.is_weak() || (has_conflicted && !waits) {
+                    return Ok(was_taken);
                 }
-                numbers = ledger.lock().holds.keys().rev().take(results.len()).copied().collect();
+                let mut ledger = ledger.lock();
+                for number in Vec::from_iter(ledger.holds.keys().rev().take(results.len()).copied())
+                {
+                    ledger.grant(number);
+                }
+                // During a wait, a holder of rows can move on to a shard that has granted the lock.
+                // The second child of a split lacks a lock that its parent has not granted.
+                if !has_conflicted && results.len() == locks.cluster.view.placement().shard_count()
+                {
+                    return Ok(was_taken);
+                }
             }
-            numbers.into_iter().for_each(|number| ledger.lock().grant(number));
-            Ok(true)
         })
+    }
+
+    /// Whether the transaction's locks on a table and its rows exclude all that a mode does.
+    #[must_use]
+    pub fn holds_table(&self, table: TableId, mode: TableMode) -> bool {
+        let held = self.0.ledger.lock().modes(table);
+        TableMode::ALL.into_iter().all(|other| held.exclude(other) || !mode.conflicts_with(other))
     }
 
     async fn acquire(
@@ -283,9 +302,9 @@ impl RowLocks {
             while !wants.is_empty() {
                 let placement = holder.locks.cluster.view.placement();
                 let mut groups = BTreeMap::<_, Vec<Want>>::new();
-                // After a split, both children have a lock on a table.
+                // After a split, both children have a strong lock on a table.
                 let (rows, tables) =
-                    wants.drain(..).partition::<Vec<_>, _>(|it| it.target.key().is_some());
+                    wants.drain(..).partition::<Vec<_>, _>(|it| !it.target.is_everywhere());
                 if !tables.is_empty() {
                     groups.extend(placement.shards().map(|(shard, _)| (shard, tables.clone())));
                 }
@@ -312,11 +331,11 @@ impl RowLocks {
         holder.locks.owners.remove(holder.owner);
         let parts = std::mem::take(&mut *holder.ledger.lock()).parts;
         let placement = holder.locks.cluster.view.placement();
-        let is_remaining =
-            |(shard, slots): &(ShardId, std::ops::RangeInclusive<u16>)| match parts.get(shard) {
-                Some(part) => !(has_committed && part.joins_commit),
-                None => parts.values().any(|part| part.slots.contains(slots.start())),
-            };
+        let is_remaining = |(shard, slots): &(ShardId, RangeInclusive<u16>)| match parts.get(shard)
+        {
+            Some(part) => !(has_committed && part.joins_commit),
+            None => parts.values().any(|part| part.slots.contains(slots.start())),
+        };
         let shards =
             Vec::from_iter(placement.shards().filter(is_remaining).map(|(shard, _)| shard));
         Releasing::of((!shards.is_empty()).then_some(async move {
@@ -371,6 +390,21 @@ impl Holder {
         }
     }
 
+    /// Returns a slot of each shard that must have a lock on a table. For a weak mode, any one shard
+    /// will do, and one that this node leads is the cheapest.
+    fn slots_for(&self, mode: TableMode) -> Vec<Slot> {
+        let cluster = &self.locks.cluster;
+        let placement = cluster.view.placement();
+        let shards = placement.shards();
+        let first_slot = |(_, slots): (_, RangeInclusive<u16>)| Slot::new(*slots.start());
+        if !mode.is_weak() {
+            return shards.filter_map(first_slot).collect();
+        }
+        let is_local = |shard: ShardId| cluster.router.leader(shard) == Some(cluster.node);
+        let best = shards.max_by_key(|(shard, _)| is_local(*shard));
+        Vec::from_iter(best.and_then(first_slot))
+    }
+
     fn confirmations(
         &self,
         placement: &breccia_ring::Placement,
@@ -378,10 +412,11 @@ impl Holder {
     ) -> Vec<(ShardId, Call)> {
         let mut ledger = self.ledger.lock();
         let granted = || ledger.holds.values().filter(|it| it.is_granted).map(|it| &it.want);
-        let mut shards: Vec<_> = if granted().any(|want| want.target.key().is_none()) {
+        let mut shards: Vec<_> = if granted().any(|want| want.target.is_everywhere()) {
             placement.shards().map(|(shard, _)| shard).collect()
         } else {
-            granted().filter(|_| checks_rows).map(|want| placement.shard_of(want.slot)).collect()
+            let checked = granted().filter(|want| checks_rows || want.target.key().is_none());
+            checked.map(|want| placement.shard_of(want.slot)).collect()
         };
         shards.sort_unstable();
         shards.dedup();
