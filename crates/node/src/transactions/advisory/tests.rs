@@ -1,5 +1,6 @@
 //! The stored form of queues, and the fence of commits.
 
+use breccia_types::lock::LockKind;
 use breccia_types::transaction::Step;
 use breccia_types::{TableOptions, Timestamp};
 
@@ -40,7 +41,7 @@ async fn a_commit_fails_if_the_locks_are_lost_after_they_were_confirmed() {
     let commit = || context.scope(node.transactions().edit(steps.clone(), None));
     commit().await.expect("commits");
 
-    let epoch = node.inner.transactions.advisory.epoch().expect("an epoch");
+    let epoch = node.inner.transactions.locks.advisory.epoch().expect("an epoch");
     rows::end_epoch(&host(&node), node.id(), epoch.id).await.expect("ends");
     assert!(matches!(commit().await, Err(RequestError::GuardFailed { .. })));
     assert_eq!(locks.fence().await, Err(LockError::Lost));
@@ -54,7 +55,7 @@ async fn a_commit_fails_if_the_locks_are_lost_after_they_were_confirmed() {
 #[tokio::test]
 async fn a_commit_with_an_unknown_outcome_ends_the_epoch_and_an_idle_node_starts_another() {
     let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
-    let registry = &node.inner.transactions.advisory;
+    let registry = &node.inner.transactions.locks.advisory;
     let locks = AdvisoryLocks::new(&node);
     assert_eq!(locks.call(1, LOCK, None).await, Ok(true));
     let generation = registry.epoch().expect("an epoch").generation;
