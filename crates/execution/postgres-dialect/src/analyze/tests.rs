@@ -115,9 +115,10 @@ fn user_tables_have_a_primary_key_and_hidden_columns() {
 }
 
 #[test]
-fn queries_cannot_write_and_subqueries_cannot_lock() {
+fn queries_cannot_write_and_correlated_subqueries_cannot_lock() {
+    assert_eq!(names("select * from (select * from t limit 1 for key share) s"), "_key n");
     for sql in [
-        "select * from (select * from t limit 1 for key share) s",
+        "select (select 1 from t where n = u.n for key share) from t u",
         "select * into u from t",
         "with gone as (delete from t returning *) select 1",
         "with s as (select 1) insert into t select * from s",

@@ -110,12 +110,7 @@ impl Control {
             }
             Ask::Split { shard, at } => Answer::Split { result: self.split(shard, at).await },
             Ask::Seal { shard, at } => self.seal(shard, at).await,
-            Ask::PrepareSplit { shard, children } => {
-                let serve = |node: Node| async move {
-                    node.wiring().splitter().prepare(shard, children).await
-                };
-                self.on_node(serve, |()| Answer::Done).await
-            }
+            Ask::PrepareSplit { shard, children } => self.prepare_split(shard, children).await,
             Ask::SplitStatus => self.split_status_answer(),
             Ask::Shortages => self.shortages_answer(),
             Ask::Change { shard, seen, change } => match self.group(shard) {
@@ -154,6 +149,12 @@ impl Control {
             Ask::Plan { change } => self.report_plan(&change),
             Ask::Transfer { shard, to } => self.transfer(shard, to).await,
         }
+    }
+
+    async fn prepare_split(&self, shard: ShardId, children: [ShardId; 2]) -> Answer {
+        let serve =
+            |node: Node| async move { node.wiring().splitter().prepare(shard, children).await };
+        self.on_node(serve, |()| Answer::Done).await
     }
 
     async fn transfer(&self, shard: ShardId, to: ReplicaId) -> Answer {

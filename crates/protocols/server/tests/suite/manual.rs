@@ -196,6 +196,10 @@ fn the_limits_of_postgres_connections_are_those_of_the_code() {
         ),
         ("time that a statement waits for such a thread", time(postgres::WORKER_TIMEOUT)),
         (slow.as_str(), grouped(postgres::SLOW_WORKERS_MAX)),
+        (
+            "locks on rows and unique values per transaction; per shard",
+            [all::TRANSACTION_LOCKS_MAX, all::SHARD_LOCKS_MAX].map(grouped).join("; "),
+        ),
         ("statements per node that wait for advisory locks", grouped(postgres::LOCK_WAITERS_MAX)),
         (
             "advisory locks per connection; per node; connections per lock",
