@@ -5,8 +5,7 @@ table's contents. It prints a short schedule for each class of differences.
 
 The comparison is exact. Instead of tolerating these differences by design, schedules avoid them:
 
-- Plain reads never wait for `lock table`. They hold no table lock, and neither does a statement
-  that changes or locks no row.
+- Plain reads never wait for `lock table`. They hold no table lock.
 - A statement locks several rows in another order, so only statements with one row wait.
 - After a wait, a row that no longer matches is not kept locked.
 - A waiter does not follow a changed primary key, and sees a row that was deleted and reinserted.

@@ -35,18 +35,6 @@ class Client:
         effects = [it for it in self.effects if not kinds or it.step.kind in kinds]
         return {key for it in effects for key in it.keys}
 
-    def stray_table_modes(self, waiting: Step | None) -> set[str]:
-        """Returns the modes in which only PostgreSQL may hold the table, now or after a failure."""
-        held, stray = set[str](), set[str]()
-        for step, keys, _ in self.effects + (
-            [Effect(waiting, NO_KEYS, NO_KEYS)] if waiting else []
-        ):
-            if keys or step.kind is Kind.LOCK_TABLE:
-                held.add(step.table_mode)
-            elif step.table_mode and step.table_mode not in held:
-                stray.add(step.table_mode)
-        return stray
-
     def has_savepoint(self) -> bool:
         return any(it.step.kind is Kind.SAVEPOINT for it in self.effects)
 
@@ -99,7 +87,6 @@ class Scope:
         self.clients = [Client() for _ in range(connections)]
         # The statements that wait, in the order of their arrival.
         self.waiting: dict[int, Step] = {}
-        self.history: list[Step] = []
 
     def others(self, step: Step) -> dict[int, Client]:
         return {at: it for at, it in enumerate(self.clients) if at != step.connection}
@@ -144,10 +131,10 @@ class Scope:
         return bool(step.value) and any(it.keys(*writes) for it in self.others(step).values())
 
     def meets_stray_table_lock(self, step: Step) -> bool:
+        """Returns whether only PostgreSQL would wait, for a transaction's plain read."""
+        held = [it.step for other in self.others(step).values() for it in other.effects]
         return any(
-            conflicts(step.table_mode, mode)
-            for at, other in self.others(step).items()
-            for mode in other.stray_table_modes(self.waiting.get(at))
+            it.kind is Kind.READ and conflicts(step.table_mode, it.table_mode) for it in held
         )
 
     def meets_stray_row_lock(self, step: Step) -> bool:
@@ -166,15 +153,11 @@ class Scope:
         """Records a step, and returns whether Breccia must behave in the same way."""
         self.clients[step.connection].is_behind_table = self.meets_table_lock(step)
         self.waiting[step.connection] = step
-        self.history.append(step)
         if is_deadlock(seen):
             return self.is_one_deadlock(step, seen)
         for at, answer in seen.answers.items():
             client = self.clients[at]
             has_waited = at != step.connection
-            has_no_row = answer.is_empty() or answer.state == "23505"
-            if has_waited and client.is_behind_table and has_no_row:
-                return False
             client.finish(self.waiting.pop(at), answer, has_waited)
         waiters = self.waiting.values()
         return (
@@ -211,20 +194,9 @@ class Scope:
     def may_wait(self, step: Step) -> bool:
         if step.kind is Kind.READ or step.has_several_rows:
             return False
-        if self.clients[step.connection].is_behind_table and not self.has_certain_row(step):
-            return False
         return step.kind not in FINDS_ROWS or not any(
             named_keys(step) & other.keys(Kind.DELETE) & other.keys(*INSERTS)
             for other in self.others(step).values()
-        )
-
-    def has_certain_row(self, step: Step) -> bool:
-        """Returns whether a step that has a row after its wait also had one before it."""
-        changes = [it for it in self.history if it.kind in (Kind.DELETE, *INSERTS)]
-        return (
-            reach(step) != KEYS
-            and not step.is_conditional
-            and not any(it is not step and step.key in named_keys(it) for it in changes)
         )
 
     def are_ordered(self, first: Step, second: Step) -> bool:

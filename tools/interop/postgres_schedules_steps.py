@@ -46,7 +46,6 @@ class Step(NamedTuple):
     key: int | None = None
     # The unique value that the statement writes.
     value: int | None = None
-    is_conditional: bool = False
     has_several_rows: bool = False
 
 
@@ -161,7 +160,7 @@ class Generator:
         key = self.dice.choice(self.keys)
         condition = f" and {self.condition()}" if self.chance(0.3) else ""
         sql = f"{head} where id = {key}{condition}{tail}"
-        return Step(connection, kind, sql, "row exclusive", key, is_conditional=bool(condition))
+        return Step(connection, kind, sql, "row exclusive", key)
 
     def locking(self, modes: tuple[str, ...], waiting_share: float) -> str:
         policy = self.dice.choice((" nowait", " skip locked", " skip locked"))

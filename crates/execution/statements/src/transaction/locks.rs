@@ -219,10 +219,11 @@ impl Transaction {
         (trial, options): (&mut Trial, LockOptions),
     ) -> Result<Vec<Option<Row>>> {
         let mut matters = |at: usize, latest: Option<&Row>| {
+            let Some(edit) = edits.get(at) else { return true };
             let row = visible.as_ref().map_or(latest, |rows| rows.get(at)?.as_ref());
-            edits
-                .get(at)
-                .is_none_or(|it| self.has_row(table.id, &it.key) || trial.may_change(it, row))
+            let mut row = [row.cloned()];
+            self.substitute(table, std::slice::from_ref(&edit.key), &mut row);
+            trial.may_change(edit, row[0].as_ref())
         };
         let rows = Vec::from_iter(edits.iter().map(|edit| (edit.key.clone(), mode_of(edit))));
         let locked = self.lock_rows(table, &rows, options, &mut matters).await?;
