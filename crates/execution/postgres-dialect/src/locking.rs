@@ -170,7 +170,8 @@ fn check_ctes(query: &mut Query, locking: &Locking) -> Result<()> {
 }
 
 fn free_ctes(query: &mut Query) -> Vec<CteId> {
-    let (mut read, mut defined) = (Vec::new(), Vec::new());
+    let mut read = Vec::new();
+    let mut defined = Vec::new();
     let _infallible = query.visit(&mut |part| {
         match part {
             Part::With(cte) => defined.push(cte.id),

@@ -106,9 +106,10 @@ impl Statements {
         let parameters = request.parameters.len();
         while analyzed.locking().is_some() {
             let whole = Arc::clone(analyzed);
-            let query = match whole.knows_next_locking() {
-                true => whole.next_locking(parameters)?,
-                false => request.compute(move |_, _| whole.next_locking(parameters)).await?,
+            let query = if whole.knows_next_locking() {
+                whole.next_locking(parameters)?
+            } else {
+                request.compute(move |_, _| whole.next_locking(parameters)).await?
             };
             let rows = Search::new(self, &query, request).await?.run().await?;
             if query.is_outermost {
@@ -237,7 +238,8 @@ impl<'a> Search<'a> {
         else {
             return Ok(true);
         };
-        let (mut wishes, mut shown) = (Vec::new(), Vec::new());
+        let mut wishes = Vec::new();
+        let mut shown = Vec::new();
         for row in batch {
             let key = self.key_of(row, at)?;
             if verdicts.contains_key(&key) {

@@ -237,7 +237,8 @@ impl Execution<'_> {
     }
 
     async fn write_in(&self, transaction: &mut Arc<Transaction>) -> Result<Outcome> {
-        let (is_alone, is_by_key) = (self.request.transaction.is_none(), self.write.is_by_key());
+        let is_alone = self.request.transaction.is_none();
+        let is_by_key = self.write.is_by_key();
         if is_alone && !is_by_key && !self.write.locks_rows {
             self.lock_table(transaction).await?;
             if let Some(outcome) = self.attempt_unlocked().await? {
@@ -246,7 +247,8 @@ impl Execution<'_> {
         }
         let mut pauses =
             std::iter::repeat_n(None, PROMPT_ATTEMPTS).chain(BACKOFF.build().map(Some));
-        let (mut first_pause, mut had_duplicate) = (None, false);
+        let mut first_pause = None;
+        let mut had_duplicate = false;
         loop {
             // A statement by key reads no row before it locks it, and that locks the table too.
             if !is_by_key {

@@ -87,7 +87,9 @@ impl Locks {
         list: Rpc<(), Vec<Lock>>,
         bequeath: Rpc<Succession, ()>,
     ) -> Self {
-        let (advisory, owners, is_stopping) = Default::default();
+        let advisory = advisory::Registry::default();
+        let owners = Owners::default();
+        let is_stopping = AtomicBool::new(false);
         Self { cluster, advisory, owners, list, bequeath, is_stopping }
     }
 

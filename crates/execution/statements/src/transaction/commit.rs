@@ -118,7 +118,8 @@ impl Transaction {
     /// Returns a step for each row that is locked but not written, which makes the commit depend
     /// on that lock.
     fn lock_steps(&self) -> Vec<TableStep> {
-        let (rows, names) = (self.locks.rows(), self.names());
+        let rows = self.locks.rows();
+        let names = self.names();
         let buffer = self.buffer.lock();
         let mut actions = HashMap::new();
         let mut steps = Vec::new();
@@ -216,7 +217,8 @@ impl Log {
         let table = self.table.to_ref();
         let mut last = Arc::new(Action::default());
         let mut add = |entry: &Entry, (if_absent, if_present), guard| {
-            let (revision, expiry) = (entry.row.revision, entry.expiry);
+            let revision = entry.row.revision;
+            let expiry = entry.expiry;
             let action = Action { revision, if_absent, if_present, expiry, ..Action::default() };
             if *last != action {
                 last = Arc::new(action);

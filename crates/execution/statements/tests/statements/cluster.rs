@@ -110,7 +110,9 @@ impl Client {
             let waits = self.node.transactions().locks().into_iter().filter(|it| !it.is_granted);
             BTreeSet::from_iter(waits.map(|lock| lock.token))
         };
-        let (client, sql, earlier) = (self.clone(), sql.to_owned(), waits());
+        let client = self.clone();
+        let sql = sql.to_owned();
+        let earlier = waits();
         let running = tokio::spawn(async move { client.answer(&sql).await });
         let is_stuck = async || running.is_finished() || !waits().is_subset(&earlier);
         wait_until("the statement waits or ends", is_stuck).await;

@@ -150,7 +150,8 @@ impl Call {
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let from = &mut Reader::new(bytes);
-        let (tag, owner) = (from.take_u8()?, take_owner(from)?);
+        let tag = from.take_u8()?;
+        let owner = take_owner(from)?;
         let token = from.take_option(take_token)?;
         Ok(match tag {
             LOCK => Self::Lock(LockCall {
@@ -252,7 +253,8 @@ impl Bequest {
         let take_hold =
             |from: &mut Reader| Ok((TableId::new(from.take_number()?), take_want(from)?));
         let take_part = |from: &mut Reader| {
-            let (owner, token) = (take_owner(from)?, take_token(from)?);
+            let owner = take_owner(from)?;
+            let token = take_token(from)?;
             Ok(BequeathedPart { owner, token, holds: from.take_many(1, take_hold)? })
         };
         Reader::new(bytes).take_many(1, take_part).map(Self)
@@ -299,7 +301,8 @@ fn take_want(from: &mut Reader) -> Result<Want, DecodeError> {
     let number = from.take_varint()?;
     let at = from.position();
     let slot = Slot::new(from.take_number()?).ok_or(DecodeError::OutOfRange { at })?;
-    let (key, mode) = (from.take_option(Reader::take_bytes)?, from.take_u8()?);
+    let key = from.take_option(Reader::take_bytes)?;
+    let mode = from.take_u8()?;
     let target = match key {
         Some(key) => RowMode::ALL.get(usize::from(mode)).map(|mode| Target::Row(key, *mode)),
         None => TableMode::ALL.get(usize::from(mode)).copied().map(Target::Table),

@@ -79,7 +79,8 @@ impl RowLockTable {
         let new = || Part::new(Token { id: rand::random(), calls: 0 }, now);
         let part = self.parts.entry(owner).or_insert_with(new);
         part.token.calls += 1;
-        let (token, rows) = (part.token, Bytes::new());
+        let token = part.token;
+        let rows = Bytes::new();
         let mut reply = Granted { token, wants: Vec::new(), blockers: Vec::new(), rows };
         let mut held = call.held;
         let queued = self.waiters.iter().position(|it| it.request.owner == owner);

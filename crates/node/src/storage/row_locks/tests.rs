@@ -108,7 +108,8 @@ fn messages_survive_their_encoding() {
     let call = call(1, 2, row("k", RowMode::Upsert));
     let granted = Granted { rows: "rows".into(), ..lock(&mut RowLockTable::default(), &call) };
     assert_eq!(Granted::decode(granted.encode()).unwrap(), granted);
-    let (owner, token) = (owner(1), granted.token);
+    let owner = owner(1);
+    let token = granted.token;
     for call in
         [Call::Lock(call), Call::Release { owner, token: Some(token), numbers: Some(vec![7]) }]
     {

@@ -297,7 +297,8 @@ impl AppliedLocks for Gate<'_> {
 }
 
 fn claim_of(table: TableId, want: &Want) -> Option<Claim> {
-    let (slot, mode) = (Some(want.slot), LockMode::Exclusive);
+    let slot = Some(want.slot);
+    let mode = LockMode::Exclusive;
     match want.target.key().cloned() {
         Some(key) => Some(Claim::Row { table, key, slot, mode }),
         None if want.target.is_everywhere() => {

@@ -80,7 +80,8 @@ impl Acquisition<'_> {
     /// so two equal statements cannot deadlock.
     pub(super) async fn wait(&mut self, mut open: Vec<usize>) -> Result<(), LockError> {
         open.sort_by_key(|at| self.wants.get(*at).map(|it| (it.slot, it.target.key().cloned())));
-        let (began, locks) = (Instant::now(), &self.holder.locks);
+        let began = Instant::now();
+        let locks = &self.holder.locks;
         let mut open = open.as_slice();
         let result = async {
             while !open.is_empty() {
@@ -159,8 +160,10 @@ impl Acquisition<'_> {
                 return Ok(Progress::default());
             };
             let wants = positions.iter().filter_map(|at| self.wants.get(*at).cloned()).collect();
-            let (owner, token, table, reads) =
-                (holder.owner, part.token, self.table, self.options.reads);
+            let owner = holder.owner;
+            let token = part.token;
+            let table = self.table;
+            let reads = self.options.reads;
             Call::Lock(LockCall { owner, token, table, held, wants, waits, reads })
         };
         // A call also waits for prepared writes, which is a wait for locks.
@@ -181,13 +184,14 @@ impl Acquisition<'_> {
         let Granted { token, wants, blockers, rows } =
             Granted::decode(reply).map_err(RequestError::internal)?;
         holder.ledger.lock().parts.entry(shard).and_modify(|part| part.token = Some(token));
-        let rows: Vec<Option<Row>> = match rows.is_empty() {
-            true => vec![None; wants.len()],
-            false => match decode_read_reply(rows).map_err(RequestError::internal)? {
+        let rows: Vec<Option<Row>> = if rows.is_empty() {
+            vec![None; wants.len()]
+        } else {
+            match decode_read_reply(rows).map_err(RequestError::internal)? {
                 KvReadReply::Row(row) => vec![row],
                 KvReadReply::Rows(rows) => rows,
                 _ => return Err(RequestError::internal("unexpected response to a lock").into()),
-            },
+            }
         };
         let results =
             wants.into_iter().zip(rows).map(|(is_granted, row)| LockedRow { is_granted, row });
@@ -208,7 +212,8 @@ impl Acquisition<'_> {
             *place = result;
         }
         if self.row_bytes > ROWS_BYTES_MAX {
-            let (commands, bytes) = (self.wants.len(), self.row_bytes);
+            let commands = self.wants.len();
+            let bytes = self.row_bytes;
             return Err(RequestError::TransactionTooLarge { commands, bytes }.into());
         }
         Ok(())

@@ -79,8 +79,8 @@ pub struct Releasing(Option<JoinHandle<()>>);
 impl RowLocks {
     pub(super) fn new(locks: Arc<Locks>) -> Self {
         let owner = Owner { node: locks.cluster.node, id: rand::random() };
-        let (is_listed, ledger) = Default::default();
-        Self(Arc::new(Holder { locks, owner, is_listed, ledger }))
+        let is_listed = AtomicBool::new(false);
+        Self(Arc::new(Holder { locks, owner, is_listed, ledger: Mutex::default() }))
     }
 
     pub(super) fn holder(&self) -> Arc<Holder> {
@@ -104,8 +104,8 @@ impl RowLocks {
         Box::pin(async move {
             let id = table.table.id;
             let want = |ledger: &mut Ledger, (key, mode): &(Bytes, RowMode)| {
-                let (slot, target) =
-                    (slot_of(table.partition, key), Target::Row(key.clone(), *mode));
+                let slot = slot_of(table.partition, key);
+                let target = Target::Row(key.clone(), *mode);
                 match ledger.covering(id, key, *mode) {
                     Some(number) => Want { number, slot, target },
                     None => ledger.request(id, slot, target, options.stamp),
@@ -205,7 +205,8 @@ impl RowLocks {
         let new = {
             let ledger = holder.ledger.lock();
             if ledger.holds.len() > TRANSACTION_LOCKS_MAX {
-                let (commands, bytes) = (ledger.holds.len(), ledger.bytes());
+                let commands = ledger.holds.len();
+                let bytes = ledger.bytes();
                 return Err(RequestError::TransactionTooLarge { commands, bytes }.into());
             }
             let is_new =
@@ -219,11 +220,13 @@ impl RowLocks {
                 holder.locks.cluster.clock.now(),
             );
         }
-        let (results, blockers) = (vec![LockedRow::default(); wants.len()], Vec::new());
+        let results = vec![LockedRow::default(); wants.len()];
+        let blockers = Vec::new();
         let mut request =
             Acquisition { holder, table, options, wants, results, blockers, row_bytes: 0 };
         request.probe().await?;
-        let (mut granted, mut awaited) = (Vec::new(), Vec::new());
+        let mut granted = Vec::new();
+        let mut awaited = Vec::new();
         for (at, ((want, result), is_new)) in
             request.wants.iter().zip(&request.results).zip(new).enumerate()
         {
@@ -435,7 +438,8 @@ impl Holder {
         deadline: Instant,
     ) -> Result<Option<Bytes>, RequestError> {
         let cluster = &self.locks.cluster;
-        let (request, consistency) = (call.encode(), Consistency::Linearizable);
+        let request = call.encode();
+        let consistency = Consistency::Linearizable;
         match cluster
             .router
             .read(shard, ShardRead { service: SERVICE_ID, request, consistency }, deadline)

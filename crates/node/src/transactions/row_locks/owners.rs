@@ -36,7 +36,8 @@ impl Owners {
     pub(super) fn add(&self, Owner { node, id }: Owner, process_id: i32, since: Timestamp) {
         // The search for deadlocks must distinguish the calls that have no connection.
         let process_id = if process_id == 0 { rand::random_range(i32::MIN..0) } else { process_id };
-        let (key, mode) = (key_of(id), LockMode::Exclusive);
+        let key = key_of(id);
+        let mode = LockMode::Exclusive;
         let own = Lock { token: id, node, process_id, key, mode, since, is_granted: true };
         self.0.lock().insert(id, Entry { own, wait: None });
     }
@@ -57,7 +58,9 @@ impl Owners {
         for Entry { own, wait } in self.0.lock().values() {
             locks.push(*own);
             if let Some(Wait { token, since, blockers, .. }) = wait {
-                let (token, since, mode) = (*token, *since, LockMode::Shared);
+                let token = *token;
+                let since = *since;
+                let mode = LockMode::Shared;
                 let request = Lock { token, since, mode, is_granted: false, ..*own };
                 locks.extend(blockers.iter().map(|id| Lock { key: key_of(*id), ..request }));
             }

@@ -68,9 +68,10 @@ impl Jobs {
         if random.random() {
             session.in_block(CLOSE, &[job]).await?;
         }
-        match random.random_ratio(1, 8) {
-            true => impatiently(session.commit(), random).await?,
-            false => session.commit().await?,
+        if random.random_ratio(1, 8) {
+            impatiently(session.commit(), random).await?
+        } else {
+            session.commit().await?
         }
         self.worked.lock().insert(job);
         self.shared.add(WORKED);

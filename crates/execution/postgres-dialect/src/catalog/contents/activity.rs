@@ -45,7 +45,8 @@ pub(super) fn locks(scope: &Scope<'_>, pid: Option<i64>, rows: &mut Builder<'_>)
     let is_wanted = |lock: &&Lock| pid.is_none_or(|pid| i64::from(lock.process_id) == pid);
     for lock in connections.locks.iter().filter(is_wanted) {
         let [a, b, c, d, low @ ..] = lock.key.bits.to_be_bytes();
-        let (high, low) = (u32::from_be_bytes([a, b, c, d]), u32::from_be_bytes(low));
+        let high = u32::from_be_bytes([a, b, c, d]);
+        let low = u32::from_be_bytes(low);
         rows.row().set("locktype", type_of(lock)).set("pid", lock.process_id);
         if lock.key.kind == LockKind::Transaction {
             rows.set("transactionid", low);
