@@ -165,6 +165,13 @@ class Shop:
                 self.stocked,
                 f"i + 1, {FIRST_BARCODE} + i, 0",
             ),
+            Table(
+                "jobs",
+                "id bigint primary key, due bigint not null, runs integer not null",
+                self.stocked,
+                "i + 1, i, 0",
+                "due",
+            ),
             Table("visits", "page bigint primary key, hits integer not null"),
             Table(
                 "events",

@@ -11,7 +11,7 @@ increments  `update … set n = n + 1` on one row
 copy        `create table` and `copy`, against `breccia import` of the same file
 non-atomic  an update of 10 million rows, against an export and an unchanged import
 memory      the peak resident memory with 256 MiB, while 10 million rows are copied and changed
-tpcb        pgbench's built-in script at scale 20 and `read committed`, with 20 and 64 clients
+tpcb        pgbench's built-in script at scale 20 and `read committed`, with one and 32 clients
 tpcb-kills  the same statements from 20 psycopg clients, because pgbench does not reconnect, while
             nodes are killed nine times. The history must match the outcome that each client saw.
 

@@ -17,12 +17,13 @@ from indexes_data import Row
 from indexes_measurements import Figures, ratio
 from node import timed
 from postgres_bench_clusters import Servers
-from postgres_bench_run import CONNECTIONS, Run
+from postgres_bench_run import Run
 from postgres_server import output_of
 from scale_cluster import COMMAND_SECONDS_MAX, start_together
 
 ACCOUNTS_PER_BRANCH = 100_000
 TELLERS_PER_BRANCH = 10
+CLIENTS = (1, 32)
 TRIES_MAX = 10
 STALL_SECONDS_MAX = 60
 AMOUNTS = {
@@ -100,8 +101,7 @@ def tpcb(run: Run) -> Figures:
 
     for servers in urls:
         rate(servers, run.sizes.scale)
-    # With more clients than branches, PostgreSQL mostly waits for their locks.
-    for clients in (run.sizes.scale, CONNECTIONS):
+    for clients in CLIENTS:
         measured, baseline = run.alternate(*(partial(rate, it, clients) for it in urls))
         latest = reports[breccia][-run.sizes.rounds :]
         retried = total(latest, "retried") / total(latest, "actually processed")

@@ -182,9 +182,12 @@ def memory(run: Run) -> Figures:
         except psycopg.errors.ProgramLimitExceeded:
             record("a rejected update")
         else:
-            raise Failure("an update beyond a transaction's limits was accepted")
+            raise Failure("an update beyond the limit on returned rows was accepted")
         atomic = f"update stock set price = price + 1 where id < {ATOMIC_ROWS} returning *"
         write("an atomic update", atomic, f"UPDATE {ATOMIC_ROWS}")
+        everything = "update stock set price = price + 1"
+        _, seconds = timed(partial(write, "an update of all rows", everything, f"UPDATE {rows}"))
+        figures["update of all rows, rows/s"] = rows / seconds
         write("create table as", "create table saved as select * from stock", f"SELECT {rows}")
         write("a rename", "alter table stock rename price to cost", "ALTER TABLE")
         connection.execute("set breccia.non_atomic = on")

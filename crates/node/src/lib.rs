@@ -158,5 +158,7 @@ pub use transactions::advisory::AdvisoryLocks;
 #[doc(hidden)]
 pub use transactions::locks::LockError;
 #[doc(hidden)]
-pub use transactions::row_locks::{LockOptions, LockedRow, Releasing, RowLocks};
+pub use transactions::row_locks::{LockOptions, LockedRow, Releasing, RowLocks, SpillRound};
 pub use transactions::{StoredTransactions, TableStep, TransactionMetrics, Transactions};
+#[doc(hidden)]
+pub use {breccia_transactions::Spilled, requests::spills::OwnSpills};

@@ -173,6 +173,12 @@ impl Action {
         self.programs.len() + self.arguments.len()
     }
 
+    /// Whether the action inserts its row or fails.
+    #[must_use]
+    pub const fn only_inserts(&self) -> bool {
+        matches!((self.if_absent, self.if_present), (IfAbsent::Insert, IfPresent::Fail))
+    }
+
     /// Whether the action can store a value.
     #[must_use]
     pub const fn stores(&self) -> bool {
@@ -181,7 +187,24 @@ impl Action {
     }
 }
 
+impl Edited {
+    /// Returns the row count of a statement that has only a [summary](Changed::summary).
+    #[must_use]
+    pub fn summarized_count(&self) -> Option<u64> {
+        let summary = self.changed.first().filter(|first| first.index == u32::MAX)?;
+        summary.key.first_chunk().copied().map(u64::from_be_bytes)
+    }
+}
+
 impl Changed {
+    /// Returns the only report of a statement that has too many rows to list them. The `nonce`
+    /// distinguishes the calls that have the same request id.
+    #[must_use]
+    pub fn summary(count: u64, nonce: u64) -> Self {
+        let bytes = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
+        Self { index: u32::MAX, key: bytes(count), row: bytes(nonce) }
+    }
+
     /// Returns what the report counts toward [`RETURNED_BYTES_MAX`].
     #[must_use]
     pub const fn bytes(&self) -> usize {

@@ -97,13 +97,15 @@ impl Level {
     pub const SNAPSHOTS: Self = Self(30);
     /// Level 31: connections can hold advisory locks.
     pub const ADVISORY_LOCKS: Self = Self(31);
+    /// Level 32: SQL transactions can spill their writes to the shards.
+    pub const SPILLS: Self = Self(32);
 
     /// The level of the previous release, beside which this build can run. Lower levels occur only
     /// in stored data: their logs are replayed, but nothing is added to them before they are
     /// raised.
     pub const PREVIOUS_RELEASE: Self = Self::SQL_TRANSACTIONS;
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::ADVISORY_LOCKS;
+    pub const KNOWN: Self = Self::SPILLS;
 
     /// Creates a level from its number.
     #[must_use]

@@ -65,6 +65,20 @@ pub enum ReadOperation {
     },
 }
 
+impl ReadOperation {
+    /// Returns the keys of a read by key, and none for a scan or a count.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keys(&self) -> &[Bytes] {
+        match self {
+            Self::Get { key, .. } => std::slice::from_ref(key),
+            Self::History(history) => std::slice::from_ref(&history.key),
+            Self::MultiGet { keys } => keys,
+            _ => &[],
+        }
+    }
+}
+
 /// The reply to a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KvReadReply {

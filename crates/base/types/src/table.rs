@@ -34,6 +34,8 @@ pub const TRANSACTIONS_TABLE_ID: TableId = TableId::new(7);
 pub const UNIQUE_ENTRIES_TABLE_ID: TableId = TableId::new(8);
 /// The id of the unnamed table that stores the queues of advisory locks.
 pub const ADVISORY_LOCKS_TABLE_ID: TableId = TableId::new(9);
+/// The table of the writes that large transactions have spilled to the shards.
+pub const SPILLS_TABLE_ID: TableId = TableId::new(10);
 /// The lowest id of a user-created table.
 pub const FIRST_USER_TABLE_ID: TableId = TableId::new(16);
 

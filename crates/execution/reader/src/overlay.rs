@@ -1,15 +1,16 @@
 //! The rows that an open transaction has written, as its queries see them.
 //!
 //! A query ignores the stored rows that the transaction has changed, and the receiving node supplies
-//! the new ones. Above `read committed`, the stored rows are those of the transaction's snapshot.
+//! the new ones. The shards themselves add the rows that it has spilled. Above `read committed`, the
+//! stored rows are those of the transaction's snapshot.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use breccia_lookup::KeySet;
-use breccia_node::TransactionSnapshot;
 use breccia_node::typed::TableNames;
+use breccia_node::{OwnSpills, TransactionSnapshot};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_schema::Schema;
 use breccia_types::kv::Row;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 #[derive(Debug, Clone, Default)]
 pub struct Overlay {
     tables: Arc<BTreeMap<TableId, BTreeMap<Bytes, BufferedRow>>>,
+    spills: OwnSpills,
     snapshot: Option<Arc<TransactionSnapshot>>,
     /// The transaction's private copies, which no snapshot has.
     names: Option<Arc<TableNames>>,
@@ -55,10 +57,40 @@ impl Overlay {
         self.snapshot = snapshot;
     }
 
+    /// Sets the spills that later queries read.
+    pub fn set_spills(&mut self, spills: OwnSpills) {
+        self.spills = spills;
+    }
+
+    /// The writes that the transaction has moved to the shards.
+    #[must_use]
+    pub const fn spills(&self) -> &OwnSpills {
+        &self.spills
+    }
+
+    /// Whether the shards have some of the transaction's writes to a table.
+    #[must_use]
+    pub fn has_spilled(&self, table: TableId) -> bool {
+        self.spills.iter().any(|spill| spill.table.id == table)
+    }
+
+    /// Removes the entries of a table.
+    pub fn clear(&mut self, table: TableId) {
+        if self.tables.contains_key(&table) {
+            Arc::make_mut(&mut self.tables).remove(&table);
+        }
+    }
+
     /// Returns a view in which these names have private copies.
     #[must_use]
     pub fn with_names(self, names: Option<Arc<TableNames>>) -> Self {
         Self { names, ..self }
+    }
+
+    /// The names that have private copies, if there are any.
+    #[must_use]
+    pub const fn names(&self) -> Option<&Arc<TableNames>> {
+        self.names.as_ref()
     }
 
     /// The snapshot of a transaction above `read committed`.

@@ -46,6 +46,9 @@ pub struct Options {
     pub allows_partial: bool,
     /// Whether some tables may belong to the transaction alone, and so lack their unique entries.
     pub has_own_tables: bool,
+    /// Whether a single read needs no snapshot, because each of its rows is locked and verified, and
+    /// any row may be skipped.
+    pub skips_locked: bool,
 }
 
 struct NodeReader {
@@ -72,11 +75,20 @@ struct NodeReader {
 /// current. Returns `None` if the statement needs the analytical engine, which also reports any
 /// missing permission.
 #[must_use]
-pub fn open(node: Node, tables: &[Arc<UserTable>], options: Options) -> Option<Box<dyn Reader>> {
+pub fn open(
+    mut node: Node,
+    tables: &[Arc<UserTable>],
+    options: Options,
+) -> Option<Box<dyn Reader>> {
     node.cluster().is_upgraded().then_some(())?;
     let resolved = tables.iter().map(|table| resolve(&node, table)).collect::<Option<Vec<_>>>()?;
     let mut snapshot = None;
+    let mut consistent = Consistent::default();
     if let Some(overlay) = &options.overlay {
+        if resolved.iter().any(|(table, _)| overlay.has_spilled(table.id)) {
+            node = node.scans().with_spills(overlay.spills());
+            consistent.pin();
+        }
         for (at, ((table, _), described)) in resolved.iter().zip(tables).enumerate() {
             let revision = described.schema.as_ref().map(|schema| schema.revision);
             let own = overlay.checked_snapshot_of(table, revision).ok()?;
@@ -91,7 +103,7 @@ pub fn open(node: Node, tables: &[Arc<UserTable>], options: Options) -> Option<B
         stamps: Vec::new(),
         unavailable: Vec::new(),
         absences: Vec::new(),
-        consistent: Consistent::default(),
+        consistent,
         is_contended: false,
         uses_entries: !options.has_own_tables,
         charged_bytes: 0,
@@ -177,7 +189,8 @@ impl NodeReader {
         let moment = if has_entries { Moment::Present } else { Moment::Stamped };
         let Selected { stamps, answers, .. } = self.select(selections(&mut plans), moment).await?;
         let has_read_rows = !stamps.is_empty();
-        if !self.observe(stamps)? || !self.consistent.check(&self.node) {
+        let needs_snapshot = !(self.options.skips_locked && reads.len() == 1);
+        if !self.observe(stamps)? || (needs_snapshot && !self.consistent.check(&self.node)) {
             return Ok(false);
         }
         for answer in answers {

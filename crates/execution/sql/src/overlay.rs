@@ -20,7 +20,8 @@ pub(crate) fn substitutes(overlay: &Overlay, stage: &StagePlan) -> Result<Vec<Ro
     let scan = &stage.scan;
     let table = &scan.table;
     let is_current = scan.view == View::Present && !table.name.ends_with(PREVIOUS_SUFFIX);
-    if !is_current && overlay.affects(table.id, &stage.keys) {
+    let has_spilled = overlay.has_spilled(table.id);
+    if !is_current && (has_spilled || overlay.affects(table.id, &stage.keys)) {
         return Err(Error::unsupported(
             "a table function or a previous copy over rows that the transaction has written",
         ));
@@ -28,10 +29,11 @@ pub(crate) fn substitutes(overlay: &Overlay, stage: &StagePlan) -> Result<Vec<Ro
     let mut rows = Vec::new();
     let reads_values = scan.sources.iter().any(|source| *source != Source::Key);
     let reads_version = scan.sources.contains(&Source::Version);
+    let mut written = overlay.within(table.id, &stage.keys);
+    if reads_version && (has_spilled || written.any(|(_, buffered)| buffered.value.is_some())) {
+        return Err(Error::unsupported("reading the _version of an uncommitted row"));
+    }
     for (key, buffered) in overlay.within(table.id, &stage.keys) {
-        if reads_version && buffered.value.is_some() {
-            return Err(Error::unsupported("reading the _version of an uncommitted row"));
-        }
         if reads_values {
             buffered.check_schema(scan.typed.as_deref())?;
         }

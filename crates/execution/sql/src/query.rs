@@ -173,7 +173,8 @@ impl Sql {
     /// reads that its commit must guard.
     #[must_use]
     pub fn with_overlay(self, overlay: Overlay) -> Self {
-        Self { overlay: Some(overlay), ..self }
+        let node = self.node.scans().with_spills(overlay.spills());
+        Self { node, overlay: Some(overlay), ..self }
     }
 
     /// Runs a query with the permissions of this engine's node handle, and keeps `report` up to

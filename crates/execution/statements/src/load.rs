@@ -1,8 +1,8 @@
 //! Loads a stream of new rows into a table.
 //!
-//! Rows that fit into a transaction are inserted by one. A larger load fills a private copy of an
-//! empty table and publishes it, or else must be non-atomic. Every row is an edit that fails if its
-//! key exists, so the shards find all duplicates.
+//! Few rows are inserted by one commit. A larger load fills a private copy of an empty table and
+//! publishes it, or else spills its rows, unless it is non-atomic. Every row is an edit that fails if
+//! its key exists, so the shards find all duplicates.
 
 mod block;
 mod rounds;
@@ -139,7 +139,11 @@ impl Destination {
                 );
             }
             if !request.options.is_non_atomic {
-                return self.replace_empty(first, source, request).await;
+                return if self.is_empty().await? {
+                    self.replace_empty(first, source, request).await
+                } else {
+                    Box::pin(self.load_alone(first, source, request)).await
+                };
             }
             if request.id.is_some() {
                 return Err(Error::unsupported("a request id for an insert that commits in parts"));
@@ -155,9 +159,6 @@ impl Destination {
         request: Request<'_>,
     ) -> Result<u64> {
         let tables = self.node.typed_tables();
-        if !tables.is_empty(&self.table).await.map_err(definite)? {
-            return Err(self.too_large());
-        }
         let copy = tables.stage_load(&self.table).await.map_err(definite)?;
         let staged = Self { table: Arc::clone(copy.table()), ..self.clone() };
         let result = staged_result(staged.write_all(Some(first), source, request).await);
@@ -169,23 +170,15 @@ impl Destination {
             let message = format!("table \"{}\" was changed during the load", self.name);
             return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
                 .with_detail("No rows were loaded.")
-                .with_hint(NON_ATOMIC_HINT));
+                .with_hint("Run the load again."));
         }
         result
     }
 
-    fn too_large(&self) -> Error {
-        let message = format!(
-            "table \"{}\" is not empty, so an atomic load is limited to {TRANSACTION_COMMANDS_MAX} \
-             rows and {} MiB, including the entries of unique constraints",
-            self.name,
-            TRANSACTION_BYTES_MAX >> 20
-        );
-        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(NON_ATOMIC_HINT)
+    async fn is_empty(&self) -> Result<bool> {
+        self.node.typed_tables().is_empty(&self.table).await.map_err(definite)
     }
 }
-
-const NON_ATOMIC_HINT: &str = "To add the rows in parts, run: set breccia.non_atomic = on";
 
 fn staged_result(progress: Progress) -> Result<u64> {
     progress.error.map(unpublished).map_or(Ok(progress.rows), Err)

@@ -91,7 +91,7 @@ impl Statements {
             }
             match outermost? {
                 Some(rows) => Ok(stream::iter((!rows.is_empty()).then_some(Ok(rows))).boxed()),
-                None => self.read(&analyzed, request).await,
+                None => self.read(&analyzed, request, false).await,
             }
         })
     }
@@ -183,7 +183,8 @@ impl<'a> Search<'a> {
             parameters = parameters.iter().cloned().chain([window]).collect();
         }
         let request = Request { parameters: &parameters, ..self.request };
-        collect(self.statements.read(&self.query.candidates, request).await?, memory).await
+        let skips = self.query.locking.tables.iter().all(|it| it.patience == Patience::Skip);
+        collect(self.statements.read(&self.query.candidates, request, skips).await?, memory).await
     }
 
     /// Returns the limit and the offset that are left to apply.

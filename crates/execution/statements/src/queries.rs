@@ -29,20 +29,22 @@ impl Statements {
         if analyzed.locking().is_some() {
             return self.lock_and_read(Arc::clone(analyzed), request).await;
         }
-        self.read(analyzed, request).await
+        self.read(analyzed, request, false).await
     }
 
-    /// Like [`Statements::rows`], for a query without locking clauses.
+    /// Like [`Statements::rows`], for a query without locking clauses. With `skips_locked`, it finds
+    /// the candidates of `skip locked`.
     pub(crate) async fn read<'a>(
         &self,
         analyzed: &Arc<Analyzed>,
         request: Request<'a>,
+        skips_locked: bool,
     ) -> Result<Batches<'a>> {
         if local::can_run(analyzed) {
             return Ok(interpreted(Arc::clone(analyzed), request));
         }
         request.take_snapshot().await?;
-        if let Some(mut reader) = self.row_reader(analyzed, request) {
+        if let Some(mut reader) = self.row_reader(analyzed, request, skips_locked) {
             let running = local::execute(analyzed, request.parameters, request.host, &mut *reader);
             if let Some(executed) = request.interruptible(Box::pin(running)).await? {
                 let batch = (!executed.rows.is_empty()).then_some(Ok(executed.rows));
@@ -64,7 +66,7 @@ impl Statements {
         request: Request<'_>,
     ) -> Result<(Node, Executor)> {
         request.take_snapshot().await?;
-        let reader = self.row_reader(analyzed, request);
+        let reader = self.row_reader(analyzed, request, false);
         let plan = local::explain(analyzed, request.parameters, request.host, reader, analyzes);
         if let Some(plan) = Box::pin(plan).await? {
             return Ok((plan, Executor::Rows));
@@ -76,8 +78,14 @@ impl Statements {
         }
     }
 
-    fn row_reader(&self, analyzed: &Analyzed, request: Request<'_>) -> Option<Box<dyn Reader>> {
-        (!request.options.is_analytical).then(|| self.reader(&analyzed.tables, request))?
+    fn row_reader(
+        &self,
+        analyzed: &Analyzed,
+        request: Request<'_>,
+        skips_locked: bool,
+    ) -> Option<Box<dyn Reader>> {
+        (!request.options.is_analytical)
+            .then(|| self.reader_for(&analyzed.tables, request, skips_locked))?
     }
 
     async fn translated(
@@ -90,7 +98,8 @@ impl Statements {
         let parameters = Arc::clone(request.parameters);
         let translation =
             request.compute(move |scope, _| translate(&analyzed, &parameters, scope)).await?;
-        let overlaid = request.transaction.map(|it| it.reader(&self.sql));
+        let overlaid = request.transaction.zip(self.overlay_of(request));
+        let overlaid = overlaid.map(|(it, overlay)| it.reader_over(&self.sql, overlay));
         let sql = overlaid.as_ref().unwrap_or(&self.sql);
         Ok(sql
             .query(translation, Asked::default(), mode, Report::default())

@@ -1,8 +1,9 @@
-//! A transaction, which locks the rows that its statements write and keeps their new values until
-//! it commits.
+//! A transaction, which locks the rows that its statements write, and keeps their new values in a
+//! buffer or in spills until it commits.
 
 mod locks;
 mod snapshot;
+mod spill;
 mod statement;
 mod trial;
 
@@ -17,19 +18,22 @@ mod publish;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use breccia_node::{Node, Releasing, RowLocks};
+use breccia_node::{Node, OwnSpills, Releasing, RowLocks, TransactionSnapshot};
 use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_reader::overlay::Overlay;
 use breccia_resources::memory::{Account, Reservation};
+use breccia_shard::edits::TOO_MUCH_RETURNED;
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use breccia_types::{Table, TableId};
 use parking_lot::Mutex;
 
 pub(crate) use self::commit::conflict;
 use self::definitions::Definitions;
+pub(crate) use self::locks::mode_of;
 use self::log::{ENTRY_BYTES, Log};
-pub(crate) use self::publish::{SPILL_SIZE, without_columns};
+pub(crate) use self::publish::{STORE_SIZE, without_columns};
+use self::spill::SpilledTable;
 use crate::Statements;
 use crate::request::grow;
 
@@ -49,6 +53,13 @@ struct Buffer {
     logs: BTreeMap<TableId, Log>,
     /// The latest rows of the logs.
     overlay: Overlay,
+    /// The tables of which the shards have some writes.
+    spilled: BTreeMap<TableId, SpilledTable>,
+    /// The marks to which the transaction can roll back, in ascending order.
+    savepoints: Vec<u64>,
+    /// The snapshot above `read committed`. That of `overlay` also has `snapshot_spills`.
+    snapshot: Option<Arc<TransactionSnapshot>>,
+    snapshot_spills: OwnSpills,
     /// The tables in which rows may be locked.
     locked_tables: BTreeMap<TableId, Arc<Table>>,
     releases: Vec<Releasing>,
@@ -93,14 +104,22 @@ impl Transaction {
         buffer.overlay.clone().with_names(names)
     }
 
-    /// Whether any edit of a table is buffered.
+    /// Whether any edit of a table is buffered or spilled.
     #[must_use]
     pub fn has_written(&self, table: TableId) -> bool {
-        self.buffer.lock().logs.contains_key(&table)
+        let buffer = self.buffer.lock();
+        buffer.logs.contains_key(&table) || buffer.spilled.contains_key(&table)
+    }
+
+    fn written_tables(&self) -> Vec<TableId> {
+        let buffer = self.buffer.lock();
+        buffer.logs.keys().chain(buffer.spilled.keys()).copied().collect()
     }
 
     fn has_deleted(&self) -> bool {
-        self.buffer.lock().logs.values().any(Log::has_deleted)
+        let buffer = self.buffer.lock();
+        buffer.logs.values().any(Log::has_deleted)
+            || buffer.spilled.values().any(|it| it.has_deleted)
     }
 
     pub(crate) fn size(&self) -> Size {
@@ -124,9 +143,15 @@ impl Transaction {
     /// warnings. The locks since then are released.
     pub fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {
         let warnings = self.definitions.lock().roll_back_to(mark)?;
+        self.undo(mark);
+        Ok(warnings)
+    }
+
+    /// Undoes the writes after a mark, and releases the locks since then.
+    pub(crate) fn undo(&self, mark: u64) {
         self.release_after(mark);
         self.undo_edits(mark);
-        Ok(warnings)
+        self.release_savepoints(mark);
     }
 
     fn undo_edits(&self, mark: u64) {
@@ -138,12 +163,17 @@ impl Transaction {
         self.memory.set(self.memory_bytes(buffer));
     }
 
-    /// Forgets the edits of a table. Its rows stay locked.
+    /// Forgets the edits of a table. The rows that it has not spilled stay locked.
     pub(crate) fn discard(&self, table: TableId) {
+        self.keep_releasing(self.locks.discard_spill(table));
+        self.clear_log(table);
+    }
+
+    fn clear_log(&self, table: TableId) {
+        self.note_spills();
         let buffer = &mut *self.buffer.lock();
-        if let Some(mut log) = buffer.logs.remove(&table) {
-            log.truncate(0, &mut buffer.overlay);
-        }
+        buffer.logs.remove(&table);
+        buffer.overlay.clear(table);
         self.memory.set(self.memory_bytes(buffer));
     }
 
@@ -168,18 +198,27 @@ impl Buffer {
 }
 
 impl Size {
+    const fn reaches(self, limit: Self) -> bool {
+        self.steps >= limit.steps || self.bytes >= limit.bytes
+    }
+
     const fn plus(self, other: Self) -> Self {
         Self { steps: self.steps + other.steps, bytes: self.bytes + other.bytes }
     }
 }
 
+/// The error of a step that exceeds the buffer. A write then continues in smaller ones, if it can.
 pub(crate) fn outgrown() -> Error {
     let message = format!(
-        "the transaction exceeds its limits of {TRANSACTION_COMMANDS_MAX} rows and {} MiB",
+        "the statement needs more than {TRANSACTION_COMMANDS_MAX} rows or {} MiB at once",
         TRANSACTION_BYTES_MAX >> 20
     );
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(
-        "Commit more often, or make the change outside a transaction block, after `set \
-         breccia.non_atomic = on`.",
-    )
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+        .with_hint("List fewer rows in VALUES, or lock fewer rows with queries.")
+}
+
+pub(crate) fn is_outgrown(error: &Error) -> bool {
+    error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED
+        && (error.message() == outgrown().message()
+            || error.message().starts_with(TOO_MUCH_RETURNED))
 }

@@ -8,6 +8,7 @@ mod arbiters;
 mod buffered;
 mod draws;
 mod guarded;
+mod large;
 mod results;
 
 mod evaluator;
@@ -31,14 +32,17 @@ use futures::future::{BoxFuture, FutureExt};
 use tokio::time::{Instant, sleep, timeout};
 
 pub use evaluator::PassEvaluator;
+pub use results::RESULT_BYTES_MAX;
 
-use self::edits::{EditList, Prepared, too_large};
+use self::edits::{EditList, Prepared};
+use self::large::Chunk;
 pub(crate) use self::modify::bytes_of;
 pub(crate) use self::results::{RowDecoder, check_result};
 use crate::duplicates::describe_edits;
 use crate::errors::{definite, error_of, unknown_outcome};
 use crate::queries::row_bytes;
 use crate::request::canceled;
+use crate::transaction::{is_outgrown, outgrown};
 use crate::{Request, Statements, Transaction};
 
 /// How long a statement is planned again while other writes change the rows that it has read.
@@ -63,6 +67,8 @@ struct Execution<'a> {
     table: Arc<Table>,
     request: Request<'a>,
     drawn: Drawn,
+    /// The rows of a large statement that stand in for the result of its query.
+    chunk: Option<&'a Chunk>,
 }
 
 impl Statements {
@@ -80,7 +86,7 @@ impl Statements {
             return self.run_write(write, request);
         };
         Box::pin(async move {
-            transaction.spill().await?;
+            transaction.store_copies().await?;
             own.run_write(write, request).await
         })
     }
@@ -101,7 +107,7 @@ impl Statements {
             let prepared = Prepared::of(write)?;
             let drawn = Drawn::default();
             let mut execution =
-                Execution { statements: self, write, prepared, table, request, drawn };
+                Execution { statements: self, write, prepared, table, request, drawn, chunk: None };
             if !write.is_by_key() {
                 self.check_may_write(&write.table.name)?;
             }
@@ -114,7 +120,13 @@ impl Statements {
             {
                 return Ok(outcome);
             }
-            execution.atomic().await
+            if let Some(transaction) = request.transaction {
+                transaction.make_room(request).await?;
+            }
+            match execution.atomic().await {
+                Err(error) if is_outgrown(&error) => execution.write_large().boxed().await,
+                result => result,
+            }
         }))
     }
 
@@ -271,7 +283,7 @@ impl Execution<'_> {
             if first_pause.get_or_insert_with(Instant::now).elapsed() > CONTENTION_TIMEOUT {
                 let message = "concurrent writes kept changing the rows of this statement";
                 return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
-                    .with_hint("Run it again, change fewer rows, or use the non-atomic mode."));
+                    .with_hint("Run it again, or change fewer rows."));
             }
             sleep(pause.mul_f64(rand::random())).await;
         }
@@ -285,7 +297,7 @@ impl Execution<'_> {
     ) -> Result<Option<Outcome>> {
         let request = Request { transaction: Some(transaction), ..self.request };
         let table = Arc::clone(&self.table);
-        let execution = Execution { request, table, drawn: Drawn::default(), ..*self };
+        let execution = Execution { request, table, drawn: self.drawn.clone(), ..*self };
         match execution.plan().await {
             Ok(list) => self.buffer(list, transaction, had_duplicate).await,
             Err(error) => self.confirm(error).boxed().await.map(Some),
@@ -296,7 +308,7 @@ impl Execution<'_> {
     async fn plan(&self) -> Result<EditList> {
         let planning = async {
             let mut with_draws = None;
-            if !self.write.draws.is_empty() {
+            if !self.write.draws.is_empty() && self.chunk.is_none() {
                 with_draws = Some(self.with_draws().boxed().await?);
             }
             let execution = with_draws.as_deref().unwrap_or(self);
@@ -354,9 +366,7 @@ impl Execution<'_> {
                 }
                 Ok(Some(Outcome::Outdated))
             }
-            Err(RequestError::TransactionTooLarge { .. }) => {
-                self.confirm(too_large(self.write)).boxed().await.map(Some)
-            }
+            Err(RequestError::TransactionTooLarge { .. }) => Err(outgrown()),
             Err(error) => Err(error_of(error.in_table(&self.table.name))),
         }
     }
@@ -364,7 +374,7 @@ impl Execution<'_> {
     /// Reports an error of the planning, unless an earlier call with the same request id or an
     /// outdated schema can have caused it.
     async fn confirm(&self, error: Error) -> Result<Outcome> {
-        if self.request.cancel.is_cancelled() {
+        if self.request.cancel.is_cancelled() || is_outgrown(&error) {
             return Err(error);
         }
         if let Some(outcome) = self.recall().await? {

@@ -52,12 +52,6 @@ impl TableNames {
         self.0.get(name)?.live
     }
 
-    /// Whether the copy with this name holds a large load into an empty table.
-    #[must_use]
-    pub fn is_load(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(|binding| binding.must_be_empty)
-    }
-
     /// Removes and returns the names whose publication discards no rows.
     #[must_use]
     pub fn take_additions(&mut self) -> Self {

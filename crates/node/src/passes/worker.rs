@@ -214,6 +214,13 @@ impl<'w> Job<'w> {
             self.progress = Some(before);
             return Ok(());
         }
+        // A schema change dooms open transactions, and one of them may be waiting for its client.
+        let is_exempt = !matches!(self.definition.work, Work::Edit(_));
+        for spill in shard.open_spills() {
+            if is_exempt && spill.table.id == self.table.id {
+                shard.discard(&spill);
+            }
+        }
         self.check_parts(shard, &before)?;
         let _turn = worker.pages.acquire().await;
         let memory = Account::new(&worker.memory, 0).reservation();
@@ -231,7 +238,7 @@ impl<'w> Job<'w> {
         }
         let deadline = Instant::now() + PAGE_TIMEOUT;
         let mut command = page.command();
-        if !matches!(self.definition.work, Work::Edit(_)) {
+        if is_exempt {
             command = Standing::Exempt.wrap(&command);
         }
         let written = worker.collector.router.write(shard.id(), vec![command], deadline).await;
@@ -276,10 +283,12 @@ impl<'w> Job<'w> {
         // The locks of a batch become visible after its rows, but before its timestamp.
         let knows_locks = shard.data.feeds.applied() > progress.started_at;
         let limit = progress.started_at.max(self.worker.clock.now().saturating_sub(STUCK_AFTER));
-        let is_blocked = shard.data.locks().read().parts().any(|part| {
+        let locks = shard.data.locks().read();
+        let has_spill = locks.spills().on(self.table.id).next().is_some();
+        let is_blocked = locks.parts().any(|part| {
             part.prepared_at <= limit && part.keys().any(|(table, _)| table == self.table.id)
         });
-        if is_blocked || !knows_locks {
+        if is_blocked || has_spill || !knows_locks {
             return Err(WAITING_FOR_LOCK.to_owned());
         }
         Ok(())

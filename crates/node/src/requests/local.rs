@@ -1,15 +1,18 @@
 //! Executes the router's requests on this node's replicas.
 
+mod errors;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_activity::{Stage, trace};
+use breccia_replication::ReadError;
 use breccia_replication::raft::{Leadership, ReadMode};
-use breccia_replication::{ApplyError, ProposeError, ReadError};
 use breccia_router::{
     Consistency, LocalError, LocalRole, LocalShards, Queued, ShardRead, ShardRoute,
 };
 use breccia_shard::ReadError as ServiceError;
+use breccia_shard::transactions::spills::{SpillRef, WithSpills};
 use breccia_shard::{RowFormats, Services, kv, rules};
 use breccia_store::{CachedView, LazySnapshot, Lookup, Reader, key, row};
 use breccia_types::kv::Row;
@@ -22,6 +25,8 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use tokio::time::Instant;
 
+pub(super) use self::errors::{malformed, not_run};
+use self::errors::{not_passed, splitting};
 use crate::requests::memory::{ReadLimits, reply_bytes};
 use crate::requests::route::LocalRoutes;
 use crate::requests::snapshots::rows;
@@ -29,8 +34,7 @@ use crate::requests::workers::WorkerPool;
 use crate::storage::health::NodeHealth;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
-use crate::storage::row_locks::{self, Standing, UNLOCKED};
-use crate::storage::waits::WaitError;
+use crate::storage::row_locks::{self, Standing};
 
 /// How recently a replica must have heard from its leader for clients to be redirected to that
 /// leader: four heartbeats.
@@ -267,10 +271,19 @@ impl LocalExecutor {
         {
             return Ok(KvReadReply::Row(row));
         }
+        self.read_blocking(found, read, Vec::new()).await
+    }
+
+    pub(super) async fn read_blocking(
+        &self,
+        found: &LocalShard,
+        read: &KvRead,
+        own: Vec<SpillRef>,
+    ) -> Result<KvReadReply, LocalError> {
         let _waiting = trace::wait(Stage::Read);
         let permit = self.read_limits.enter(&read.operation).await;
         let (shard, read, now) = (found.clone(), read.clone(), self.clock.now());
-        let reading = tokio::task::spawn_blocking(move || (shard.read(&read, now), permit));
+        let reading = tokio::task::spawn_blocking(move || (shard.read(&read, &own, now), permit));
         let (reply, permit) = reading.await.map_err(malformed)?;
         let reply = reply.map_err(|error| found.or_retry(error))?;
         if let Some(permit) = permit {
@@ -300,7 +313,11 @@ impl LocalExecutor {
             let (engine, now) = (found.data.engine(), clock.now());
             let (dropped, rows) = (found.data.dropped(), LazySnapshot::new(engine.as_ref()));
             let read_from = |rows: &dyn Reader, dropped| {
-                let rows = found.data.marks.attach(rows);
+                let mut rows = WithSpills::new(rows);
+                if found.data.locks().has_spills() {
+                    rows = rows.and_committed()?;
+                }
+                let rows = found.data.marks.attach(rows.reader());
                 service.read_undropped(&rows, dropped, now, request.clone())
             };
             let mut read = read_from(&rows, dropped.clone());
@@ -388,7 +405,7 @@ impl LocalExecutor {
         table: TableView,
         key: &Bytes,
     ) -> Result<Option<Option<Row>>, RequestError> {
-        if table.kind == RowKind::Versioned {
+        if table.kind == RowKind::Versioned || shard.is_draining(table.id) {
             return Ok(None);
         }
         let raw = key::row(table.id, key);
@@ -446,56 +463,4 @@ impl LocalShard {
             format!("the staleness bound of {max:?} cannot be met: this replica {problem}");
         LocalError::NotNow { reason }
     }
-}
-
-pub(super) fn not_run(shard: ShardId, error: WaitError, is_closing: bool) -> LocalError {
-    match error {
-        WaitError::TimedOut => RequestError::LockTimeout { shard }.into(),
-        WaitError::Locked => RequestError::GuardFailed { index: UNLOCKED as usize }.into(),
-        WaitError::Sealed => splitting(),
-        WaitError::Log(error) => not_proposed(shard, error, is_closing),
-    }
-}
-
-/// Converts a failed proposal into the error that tells the router whether it may retry.
-fn not_proposed(shard: ShardId, error: ProposeError, is_closing: bool) -> LocalError {
-    let failed = LocalError::Failed;
-    match error {
-        ProposeError::NotLeader { leader } => {
-            LocalError::NotLeader { leader: leader.map(|leader| leader.node) }
-        }
-        ProposeError::Unknown => LocalError::Unknown,
-        ProposeError::Busy => failed(RequestError::Busy { shard }),
-        ProposeError::TooLarge { commands, bytes } => {
-            failed(RequestError::BatchTooLarge { commands, bytes })
-        }
-        ProposeError::Closed if is_closing => failed(RequestError::ShuttingDown),
-        ProposeError::Apply(ApplyError::ReadOnly { reason }) => {
-            failed(RequestError::ReadOnly { reason })
-        }
-        ProposeError::Apply(ApplyError::Quarantined { reason }) => {
-            failed(RequestError::ShardUnavailable { shard, reason })
-        }
-        ProposeError::Apply(error) => failed(RequestError::Storage { reason: error.to_string() }),
-        error => LocalError::NotNow { reason: error.to_string() },
-    }
-}
-
-fn not_passed(shard: ShardId, error: ReadError, is_closing: bool) -> LocalError {
-    match error {
-        ReadError::NotLeader { leader } => {
-            LocalError::NotLeader { leader: leader.map(|leader| leader.node) }
-        }
-        ReadError::Busy => LocalError::Failed(RequestError::Busy { shard }),
-        ReadError::Closed if is_closing => LocalError::Failed(RequestError::ShuttingDown),
-        error => LocalError::NotNow { reason: error.to_string() },
-    }
-}
-
-fn splitting() -> LocalError {
-    LocalError::NotNow { reason: "the shard is being split".to_owned() }
-}
-
-pub(super) fn malformed(reason: impl ToString) -> LocalError {
-    LocalError::Failed(RequestError::Internal { reason: reason.to_string() })
 }

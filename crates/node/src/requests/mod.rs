@@ -22,6 +22,7 @@ pub(crate) mod scan;
 pub(crate) mod schemas;
 pub(crate) mod selections;
 pub(crate) mod snapshots;
+pub(crate) mod spills;
 mod start;
 pub(crate) mod strings;
 pub(crate) mod tables;

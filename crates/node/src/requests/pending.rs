@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use breccia_router::{Consistency, LocalError, ShardRead, Work};
 use breccia_shard::transactions::LockTable;
-use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
+use breccia_types::read::{KvRead, KvReadReply};
 use breccia_types::table::RowKind;
 use breccia_types::validity::Validity;
 use breccia_types::{TableView, Timestamp};
@@ -36,13 +36,7 @@ impl LocalExecutor {
         read: &KvRead,
         wanted: Consistency,
     ) -> Result<KvReadReply, LocalError> {
-        let keys = match &read.operation {
-            _ if is_stale(wanted) => &[],
-            ReadOperation::Get { key, .. } => std::slice::from_ref(key),
-            ReadOperation::History(history) => std::slice::from_ref(&history.key),
-            ReadOperation::MultiGet { keys } => keys.as_slice(),
-            _ => &[],
-        };
+        let keys = if is_stale(wanted) { &[] } else { read.operation.keys() };
         let version = found.data.waits.version();
         if !keys.iter().any(|key| found.data.locks().has_pending_write(read.table.id, key)) {
             let reply = self.read_from(found, read).await?;

@@ -7,6 +7,7 @@ use breccia_activity::trace;
 use breccia_resources::memory::read_within_current;
 use breccia_router::{Consistency, LocalError, ShardRead};
 use breccia_shard::kv;
+use breccia_shard::transactions::spills::SpillRef;
 use breccia_store::key;
 use breccia_types::access::Keys;
 use breccia_types::kv::{History, Row, Version};
@@ -184,11 +185,20 @@ impl Node {
 
 impl LocalShard {
     /// Reads this replica on the calling thread. May block on the disk.
-    pub(crate) fn read(&self, read: &KvRead, now: Timestamp) -> Result<KvReadReply, RequestError> {
+    pub(crate) fn read(
+        &self,
+        read: &KvRead,
+        own: &[SpillRef],
+        now: Timestamp,
+    ) -> Result<KvReadReply, RequestError> {
         let engine = self.data.engine();
-        let found = match read.operation {
-            ReadOperation::Get { as_of: None, .. } => kv::read(engine.as_ref(), now, read),
-            _ => kv::read(engine.snapshot().as_ref(), now, read),
+        let is_get = matches!(read.operation, ReadOperation::Get { as_of: None, .. });
+        let found = if is_get && own.is_empty() && !self.data.locks().has_spills() {
+            kv::read(engine.as_ref(), now, read)
+        } else {
+            let snapshot = engine.snapshot();
+            let state = self.with_spills(snapshot.as_ref(), snapshot.as_ref(), own)?;
+            kv::read(state.only(read.table.id).reader(), now, read)
         };
         found.map_err(|error| self.on_read_error(&error))
     }

@@ -16,7 +16,7 @@ use breccia_shard::RowFormat;
 use breccia_shard::reduce::{
     AnyReduce, Reduce, Reductions, Stop, decode_partial, encode_aggregate, encode_request,
 };
-use breccia_store::{HeldSnapshot, Scratch};
+use breccia_store::Scratch;
 use breccia_types::access::Keys;
 use breccia_types::reduce::{
     Aggregate, Coverage, Gaps, KeyRange, Meter, MissingShard, Order, Part, Scope,
@@ -36,6 +36,7 @@ use crate::requests::local::LocalExecutor;
 use crate::requests::snapshots::exports::Exports;
 use crate::requests::snapshots::leases::Leases;
 use crate::requests::snapshots::wire::SnapshotRequest;
+use crate::requests::spills::HeldState;
 use crate::storage::local::LocalShard;
 
 /// Partials up to this total size are combined directly on a runtime thread.
@@ -371,7 +372,7 @@ impl LocalReducer {
         self,
         reduction: Box<dyn AnyReduce>,
         found: LocalShard,
-        held: Option<Arc<dyn HeldSnapshot>>,
+        held: Option<HeldState>,
         work: Work,
     ) -> Result<Part, LocalError> {
         let given_up = CancelOnDrop::default();

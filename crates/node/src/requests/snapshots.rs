@@ -102,7 +102,8 @@ impl Snapshots {
             let ids = BTreeSet::from_iter(ranges.iter().map(|(table, _)| *table));
             ranges = ids.into_iter().map(|table| (table, KeyRange::default())).collect();
         }
-        let request = SnapshotRequest::Take(ranges, context::lock_timeout());
+        let own = rows::RowView::spills(node.view.as_deref());
+        let request = SnapshotRequest::Take(ranges, context::lock_timeout(), own);
         Self::take_with(node, tables, request, shards, scope)
     }
 

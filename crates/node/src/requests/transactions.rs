@@ -81,7 +81,12 @@ impl Node {
     /// Returns the interface for transactions, which can span tables and shards.
     #[must_use]
     pub fn transactions(&self) -> Transactions<'_> {
-        Transactions { caller: self, handle: &self.inner.transactions, sender: Sender::Patient }
+        Transactions {
+            caller: self,
+            handle: &self.inner.transactions,
+            sender: Sender::Patient,
+            spilled: None,
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Applies the parts of the transactions that a backup has caught after their decision.
 
 use breccia_backup::Summary;
-use breccia_shard::transactions::SERVICE_ID;
+use breccia_shard::transactions::spills::{SpillCommand, Spills};
+use breccia_shard::transactions::{Request, SERVICE_ID};
 use breccia_shard::{Services, ShardMachine};
 use breccia_store::{Applied, Durability, Engine, StoreError};
 use breccia_types::{Command, Entry, ShardId, Timestamp};
@@ -23,19 +24,31 @@ impl Finishes {
         Self { shard, payload, taken_at: backup.taken_at }
     }
 
-    /// Applies them as the next entry of the shard, which must have been imported.
+    /// Applies them as the next entries of the shard, which must have been imported, and drains the
+    /// spills that are then committed.
     pub(super) fn apply(self, engine: &dyn Engine) -> Result<(), StoreError> {
         let Self { shard, payload, taken_at } = self;
-        if payload.is_empty() {
+        let rows = engine.open_shard(shard)?;
+        if payload.is_empty() && Spills::read(rows.as_ref())?.is_empty() {
             return Ok(());
         }
-        let machine = ShardMachine::open(engine.open_shard(shard)?, Services::new([]))?;
-        let Applied { index, timestamp } = machine.applied();
-        let entry = Entry {
-            index: index.next(),
-            timestamp: timestamp.max(taken_at.next()),
-            commands: vec![Command { service: SERVICE_ID, request_id: None, payload }],
-        };
-        engine.write(&[(shard, machine.prepare(&[entry])?.batch)], Durability::Volatile)
+        let mut machine = ShardMachine::open(rows, Services::new([]))?;
+        let finishes = Command { service: SERVICE_ID, request_id: None, payload };
+        let mut given = Some(finishes).filter(|it| !it.payload.is_empty());
+        while let Some(command) = given.take().or_else(|| next_drain(&machine)) {
+            let Applied { index, timestamp } = machine.applied();
+            let timestamp = timestamp.max(taken_at.next());
+            let entry = Entry { index: index.next(), timestamp, commands: vec![command] };
+            let mut prepared = machine.prepare(&[entry])?;
+            engine.write(&[(shard, std::mem::take(&mut prepared.batch))], Durability::Volatile)?;
+            machine.commit(prepared);
+        }
+        Ok(())
     }
+}
+
+fn next_drain(machine: &ShardMachine) -> Option<Command> {
+    let locks = machine.locks().read();
+    let committed = locks.spills().iter().find(|spill| spill.decided_at().is_some())?;
+    Some(Request::Spill(SpillCommand::Drain(committed.id)).command(None))
 }

@@ -126,7 +126,7 @@ impl Replay {
         let applied = applied.await?.timestamp;
         self.check_feed(shard, applied).await?;
         let of = self.later.shard(shard);
-        let mut selection = Selection::new(self.table.id, applied, self.interval.moment);
+        let mut selection = Selection::new(self.table.to_ref(), applied, self.interval.moment);
         while !selection.is_complete() {
             let reading = self.scratch.run(move |scratch| {
                 let batch = selection.next_batch(scratch.engine.open_shard(shard)?.as_ref());

@@ -9,6 +9,7 @@ use breccia_backup::Summary;
 use breccia_shard::DroppedTables;
 use breccia_shard::applied::read_applied;
 use breccia_shard::commit::CommitCounts;
+use breccia_shard::transactions::spills::Spills;
 use breccia_shard::upgrade::level_of;
 use breccia_store::{Bounds, Engine, Reader, ScanRange, StoreError, TableReader, key, row};
 use breccia_types::{ShardId, Table, TableId, TableKind, Timestamp};
@@ -224,6 +225,7 @@ fn check_own_records(shard: &dyn Reader) -> Result<(), StoreError> {
     level_of(shard)?;
     read_applied(shard)?;
     DroppedTables::read(shard)?;
+    Spills::read(shard)?;
     CommitCounts::read(shard).map(drop)
 }
 

@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
+use breccia_shard::transactions::is_drain;
+use breccia_shard::transactions::spills::DRAIN_BYTES;
 use breccia_types::Entry;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -47,8 +49,9 @@ impl Tails {
         if !self.is_used.load(Ordering::SeqCst) {
             return;
         }
-        let bytes =
-            entries.iter().flat_map(|it| &it.commands).map(|it| size_of_val(it) + it.payload.len());
+        let commands = entries.iter().flat_map(|it| &it.commands);
+        let bytes = commands
+            .map(|it| if is_drain(it) { DRAIN_BYTES } else { size_of_val(it) + it.payload.len() });
         let (bytes, entries): (usize, Arc<[Entry]>) = (bytes.sum(), entries.into());
         let mut open = self.open.lock();
         open.retain(|tail| tail.upgrade().is_some_and(|tail| tail.push(&entries, bytes)));

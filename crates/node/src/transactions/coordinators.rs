@@ -10,7 +10,7 @@ use breccia_activity::Activity;
 use breccia_resources::memory::{Account, MemoryPool, REQUEST_COPIES, Reservation};
 use breccia_ring::slot_of;
 use breccia_shard::transactions::{Identity, PlacedStep};
-use breccia_transactions::Transaction;
+use breccia_transactions::{Spilled, Transaction};
 use breccia_types::edit::Edited;
 use breccia_types::transaction::Committed;
 use breccia_types::{RequestError, RequestId, Slot};
@@ -98,6 +98,7 @@ impl Coordinators {
             timeout: deadline.saturating_duration_since(Instant::now()),
             lock_timeout: None,
             validator: None,
+            spilled: Spilled::default(),
         };
         match self.coordinate(transaction, Sender::Patient, 0, &[]).await {
             // The client has no plan to change, and only needs to retry.

@@ -6,8 +6,8 @@ use breccia_activity::trace;
 use breccia_ring::slot_of;
 use breccia_shard::edits::LastAction;
 use breccia_shard::transactions::Identity;
-use breccia_transactions::{Transaction, Validator, is_unknown, recall};
-use breccia_types::edit::{Edit, Edited, RETURNED_BYTES_MAX, Report};
+use breccia_transactions::{Spilled, Transaction, Validator, is_unknown, recall};
+use breccia_types::edit::{Action, Changed, Edit, Edited, RETURNED_BYTES_MAX, Report};
 use breccia_types::transaction::Step;
 use breccia_types::{Partition, RequestError, RequestId, Slot, Table};
 use bytes::Bytes;
@@ -20,6 +20,8 @@ use crate::base::context;
 
 /// The memory that is charged for a returned row, whose size is not known in advance.
 const RETURNED_ROW_BYTES: usize = 1 << 10;
+/// The size up to which the reports of an insert are taken from its steps.
+const KNOWN_BYTES_MAX: usize = 1 << 20;
 /// Larger transactions, such as loads, say little about which rows are hot.
 const COUNTED_STEPS_MAX: usize = 64;
 
@@ -69,6 +71,12 @@ impl<'a> Transactions<'a> {
         Self { sender: Sender::Holder { locks, releases }, ..self }
     }
 
+    /// Makes edits commit together with spills.
+    #[must_use]
+    pub const fn including(self, spilled: &'a Spilled) -> Self {
+        Self { spilled: Some(spilled), ..self }
+    }
+
     /// Applies all edits or none. The steps may include checks, but no other writes. If `id` has a
     /// result or a violation, that is returned whatever the steps are. Without an id, nothing is
     /// retried once it may have been applied.
@@ -97,7 +105,10 @@ impl<'a> Transactions<'a> {
         arbiters: &'a [u32],
     ) -> BoxFuture<'a, Result<Edited, RequestError>> {
         Box::pin(async move {
-            if steps.is_empty() && id.is_none() {
+            if steps.is_empty()
+                && id.is_none()
+                && self.spilled.is_none_or(|it| it.spills.is_empty())
+            {
                 return Ok(Edited { at: self.handle.cluster.clock.now(), changed: Vec::new() });
             }
             let mut outcome = self.handle.coordinators.outcomes.begin();
@@ -196,6 +207,7 @@ impl<'a> Transactions<'a> {
         if let Some(TableStep { table, step }) = steps.first() {
             trace::name(&table.name, step.key().map(Bytes::as_ref), true);
         }
+        let known = if id.is_none() && has_reports { take_known_reports(&mut steps) } else { None };
         let mut fence = None;
         if let Some(generation) = context::lock_generation() {
             let found = self.handle.locks.advisory.fence(self.handle.cluster.node, generation);
@@ -207,7 +219,11 @@ impl<'a> Transactions<'a> {
         let shards = view.placement().shards().take(steps.len()).count();
         let returned_bytes = (returned_rows * RETURNED_ROW_BYTES).min(RETURNED_BYTES_MAX);
         let extra_bytes = action_bytes * shards + returned_bytes;
-        let mut transaction = Transaction { validator, ..self.statement(steps, id) };
+        let spilled = self.spilled.cloned().unwrap_or_default();
+        let mut transaction = Transaction { validator, spilled, ..self.statement(steps, id) };
+        if transaction.steps.is_empty() {
+            transaction.home = transaction.home.or(Some(Slot::default()));
+        }
         if !has_reports && (2..=COUNTED_STEPS_MAX).contains(&transaction.steps.len()) {
             // The home writes its rows without locking them, so they cause no conflicts.
             let hottest = self.handle.coordinators.popularity.lock().record(&transaction.steps);
@@ -221,7 +237,8 @@ impl<'a> Transactions<'a> {
         {
             fence.on_outcome_known();
         }
-        edited.map_err(|error| self.caller.reasons().of(error))
+        let edited = edited.map_err(|error| self.caller.reasons().of(error))?;
+        Ok(Edited { changed: known.unwrap_or(edited.changed), ..edited })
     }
 
     pub(super) fn statement(self, steps: Vec<TableStep>, id: Option<StatementId>) -> Transaction {
@@ -237,6 +254,28 @@ impl<'a> Transactions<'a> {
             timeout,
             lock_timeout: context::lock_timeout().filter(|limit| *limit < timeout),
             validator: None,
+            spilled: Spilled::default(),
         }
     }
+}
+
+/// Returns the reports of a small insert, which are certain if it commits, and removes the requests
+/// for them. Its home then need not prepare.
+fn take_known_reports(steps: &mut [TableStep]) -> Option<Vec<Changed>> {
+    let Step::Edit(first) = &steps.first()?.step else { return None };
+    let asking = Arc::clone(&first.action);
+    let is_same = |it: &TableStep| matches!(&it.step, Step::Edit(edit) if edit.action == asking);
+    let bytes: usize = steps.iter().map(|it| it.step.bytes()).sum();
+    if !asking.only_inserts() || bytes > KNOWN_BYTES_MAX || !steps.iter().all(is_same) {
+        return None;
+    }
+    let silent = Arc::new(Action { report: Report::Nothing, ..Action::clone(&asking) });
+    let report = |(index, TableStep { step, .. }): (u32, &mut TableStep)| {
+        let Step::Edit(edit) = step else { return None };
+        edit.action = Arc::clone(&silent);
+        let shown =
+            |bytes: &Bytes| if asking.report == Report::Row { bytes.clone() } else { Bytes::new() };
+        Some(Changed { index, key: shown(&edit.key), row: shown(&edit.row) })
+    };
+    (0..).zip(steps).map(report).collect()
 }

@@ -6,14 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use breccia_replication::ShardConsensus;
 use breccia_replication::raft::ChangeError;
+use breccia_shard::transactions::Request;
+use breccia_shard::transactions::spills::{Spill, SpillCommand, SpillState};
+use breccia_transactions::drain;
 use breccia_types::lock::{Lock, LockKind, LockQueues};
 use breccia_types::{NodeId, ReplicaId, RequestError, ShardId};
-use futures::future::{join, join_all};
+use futures::future::{join_all, join3};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::cluster::is_led;
 use super::row_locks::Owners;
 use super::{NodeCluster, advisory};
 use crate::rpc::Rpc;
@@ -29,6 +34,8 @@ const CHECKED_AFTER: Duration = Duration::from_secs(1);
 /// A node loses its row locks once it has missed this many rounds in a row, over at least this time.
 const MISSES_MIN: u32 = 3;
 const SILENCE_MIN: Duration = Duration::from_secs(5);
+/// How long one command of a drain may take.
+const DRAINED_WITHIN: Duration = Duration::from_secs(10);
 /// How long a successor may take to receive the row locks.
 const BEQUEATHED_WITHIN: Duration = Duration::from_secs(2);
 
@@ -99,7 +106,12 @@ impl Locks {
     }
 
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        stop.run_until_cancelled(join(self.watch_waiters(), self.watch_owners())).await;
+        stop.run_until_cancelled(join3(
+            self.watch_waiters(),
+            self.watch_owners(),
+            self.watch_drains(),
+        ))
+        .await;
     }
 
     async fn watch_waiters(&self) {
@@ -156,7 +168,8 @@ impl Locks {
             let Some(old) = began.checked_sub(CHECKED_AFTER) else { continue };
             let mut by_node = BTreeMap::<NodeId, Vec<(LocalShard, Owner)>>::new();
             for shard in self.cluster.shards.load().values() {
-                for owner in shard.row_owners(old) {
+                let spilling = shard.open_spills().into_iter().map(|spill| owner_of(&spill));
+                for owner in BTreeSet::from_iter(spilling.chain(shard.row_owners(old))) {
                     by_node.entry(owner.node).or_default().push((shard.clone(), owner));
                 }
             }
@@ -170,15 +183,37 @@ impl Locks {
                         .filter(|it| it.is_granted && it.key.kind == LockKind::Transaction);
                     let open = BTreeSet::from_iter(open.map(|lock| lock.key.bits));
                     let ended = parts.iter().filter(|(_, owner)| !open.contains(&owner.id));
-                    ended.for_each(|(shard, owner)| shard.revoke_rows(*owner, true));
+                    ended.for_each(|(shard, owner)| revoke(shard, *owner, true));
                     continue;
                 }
                 let silence = silences.entry(node).or_insert(Silence { since: began, misses: 0 });
                 silence.misses += 1;
                 if silence.misses >= MISSES_MIN && silence.since.elapsed() >= SILENCE_MIN {
                     tracing::info!(%node, "releasing the row locks of a node that does not respond");
-                    parts.iter().for_each(|(shard, owner)| shard.revoke_rows(*owner, false));
+                    parts.iter().for_each(|(shard, owner)| revoke(shard, *owner, false));
                 }
+            }
+        }
+    }
+
+    /// Drains the committed spills that their clients' nodes may have given up.
+    async fn watch_drains(&self) {
+        let cluster = &*self.cluster;
+        loop {
+            sleep(INTERVAL).await;
+            let old = cluster.clock.now().saturating_sub(CHECKED_AFTER);
+            let mut drains = Vec::new();
+            for shard in cluster.shards.load().values().filter(|shard| is_led(shard)) {
+                let spills = shard.data.locks().read().spills().clone();
+                for spill in spills.iter().filter(|it| it.decided_at().is_some_and(|at| at < old)) {
+                    if shard.data.check_table(spill.table.id).is_err() {
+                        shard.discard(spill);
+                    }
+                    drains.push(drain(cluster, shard.id(), spill.id, DRAINED_WITHIN));
+                }
+            }
+            for error in join_all(drains).await.into_iter().filter_map(Result::err) {
+                tracing::debug!(%error, "cannot drain a spill; will retry");
             }
         }
     }
@@ -252,6 +287,35 @@ impl Locks {
             None => local.data.waits.keep_for_children(bequest),
         }
         Ok(())
+    }
+}
+
+impl LocalShard {
+    /// Returns the spills that can still be discarded, if this replica is the leader.
+    pub(crate) fn open_spills(&self) -> Vec<Spill> {
+        if !(self.data.locks().has_spills() && is_led(self)) {
+            return Vec::new();
+        }
+        let locks = self.data.locks().read();
+        locks.spills().iter().filter(|it| it.state == SpillState::Open).cloned().collect()
+    }
+
+    /// Proposes to remove a spill. The caller must repeat that for as long as the spill exists.
+    pub(crate) fn discard(&self, spill: &Spill) {
+        let command = Request::Spill(SpillCommand::Discard(spill.id)).command(None);
+        drop(self.data.unless_sealing(|| self.group.propose(vec![command])));
+    }
+}
+
+const fn owner_of(spill: &Spill) -> Owner {
+    Owner { node: spill.node, id: spill.id.owner }
+}
+
+/// Frees the rows of an owner that has ended, or whose node is silent.
+fn revoke(shard: &LocalShard, owner: Owner, has_ended: bool) {
+    shard.revoke_rows(owner, has_ended);
+    for spill in shard.open_spills().iter().filter(|spill| owner_of(spill) == owner) {
+        shard.discard(spill);
     }
 }
 

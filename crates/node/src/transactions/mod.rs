@@ -26,6 +26,7 @@ use std::sync::{Arc, Weak};
 
 use breccia_activity::trace;
 use breccia_shard::transactions::Attempt;
+use breccia_transactions::Spilled;
 use breccia_types::limits::SWITCHES_MAX;
 use breccia_types::lock::Lock;
 use breccia_types::transaction::{Committed, Step};
@@ -60,6 +61,7 @@ pub struct Transactions<'a> {
     pub(crate) caller: &'a dyn Caller,
     pub(crate) handle: &'a Handle,
     pub(crate) sender: Sender<&'a row_locks::RowLocks>,
+    pub(crate) spilled: Option<&'a Spilled>,
 }
 
 /// The state of a node's transactions.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use breccia_shard::transactions::{LockTable, Part, Verdict};
 use breccia_transactions::{Cluster, finish, resolve, settle};
-use breccia_types::{RequestError, ShardId};
+use breccia_types::{RequestError, ShardId, Slot, TableId};
 use futures::future::{BoxFuture, FutureExt, try_join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
@@ -150,6 +150,9 @@ impl Resolver {
                 .map(|part| (part.slot(), part.prepared_at, self.describe(shard, part)))
         });
         let Some((slot, prepared_at, description)) = found else { return Ok(()) };
+        let slots = self.cluster.placement().slot_range(shard);
+        let foreign = slots.filter(|slots| !slots.contains(&slot.get()));
+        let slot = foreign.and_then(|slots| Slot::new(*slots.start())).unwrap_or(slot);
         let Some(verdict) =
             resolve(self.cluster.as_ref(), attempt, slot, prepared_at, deadline).await?
         else {
@@ -172,11 +175,14 @@ impl Resolver {
 
     fn describe(&self, shard: ShardId, part: &Part) -> String {
         let state = self.cluster.view.state();
-        let mut rows = Vec::new();
-        for (id, key) in part.keys().take(KEYS_SHOWN_MAX) {
+        let name_of = |id: TableId| {
             let table = state.as_ref().and_then(|it| it.kept_tables().find(|table| table.id == id));
-            let name = table.map_or_else(|| id.to_string(), |table| table.name.clone());
-            rows.push(format!("{name} \"{:.200}\"", key.escape_ascii().to_string()));
+            table.map_or_else(|| id.to_string(), |table| table.name.clone())
+        };
+        let spilled = part.spilled_tables().map(|id| format!("many rows of {}", name_of(id)));
+        let mut rows = Vec::from_iter(spilled);
+        for (id, key) in part.keys().take(KEYS_SHOWN_MAX) {
+            rows.push(format!("{} \"{:.200}\"", name_of(id), key.escape_ascii().to_string()));
         }
         if part.keys().len() > KEYS_SHOWN_MAX {
             rows.push(format!("and {} more", part.keys().len() - KEYS_SHOWN_MAX));

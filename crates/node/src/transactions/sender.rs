@@ -6,6 +6,7 @@ use std::time::Duration;
 use breccia_ring::Placement;
 use breccia_router::without_margin;
 use breccia_shard::transactions::Attempt;
+use breccia_shard::transactions::spills::SpillRef;
 use breccia_transactions::{Cluster, Transaction, commit};
 use breccia_types::edit::Edited;
 use breccia_types::{Command, Level, NodeId, Outcome, RequestError, ShardId, Timestamp};
@@ -98,6 +99,13 @@ const fn is_unlocked(result: &Result<Edited, RequestError>) -> bool {
 /// Until the cluster is upgraded, there are no row locks, and a leader may not know standings.
 fn has_row_locks(cluster: &NodeCluster) -> bool {
     cluster.view.present().as_ref().is_some_and(|state| state.level == Level::KNOWN)
+}
+
+impl Sender {
+    /// The spills whose rows the transaction sees.
+    pub(super) fn spills(&self) -> Vec<SpillRef> {
+        if let Self::Holder { locks, .. } = self { locks.spills() } else { Vec::new() }
+    }
 }
 
 impl Sender<&RowLocks> {

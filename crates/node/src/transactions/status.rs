@@ -141,7 +141,7 @@ impl StoredTransactions {
                 count_markers(shard.data.engine().as_ref(), cluster.clock.now(), u64::MAX);
             stored.markers += markers.map_err(|error| shard.on_read_error(&error))?;
             let table = shard.data.locks().read();
-            stored.parts += table.parts().len() as u64;
+            stored.parts += (table.parts().len() + table.spills().iter().len()) as u64;
             stored.decisions += table.open_decisions().len() as u64;
         }
         Ok(stored)

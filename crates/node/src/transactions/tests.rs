@@ -79,7 +79,7 @@ async fn an_old_part_is_reported_and_is_aborted_only_when_its_coordinator_stops(
     let attempt = Attempt { expires_at, id: 7, coordinator: node.id(), home: slot };
     let working = transactions.hold(&attempt);
     let steps = vec![PlacedStep { index: 0, slot, step: put(&table, "k").step }];
-    let prepare = Request::Prepare(Prepare { attempt, shard, waits: false, steps });
+    let prepare = Request::Prepare(Prepare { attempt, shard, waits: false, steps, spills: None });
     transactions.send_raw(shard, prepare.command(None)).await.expect("sends").expect("applies");
 
     wait_until(|| !node.inner.transactions.overdue().is_empty()).await;

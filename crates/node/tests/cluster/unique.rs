@@ -253,7 +253,8 @@ async fn a_shard_rejects_an_unclaimed_value_and_an_explicit_version() {
     let attempt = Attempt { expires_at: Timestamp::MAX, id: 1, coordinator: node.id(), home: slot };
     for step in [Step::Write(table.put(key(0), json(0))), edit(&table, 0, 0, &insert()).step] {
         let steps = vec![PlacedStep { index: 0, slot, step }];
-        let prepare = Request::Prepare(Prepare { attempt, shard, waits: false, steps });
+        let prepare =
+            Request::Prepare(Prepare { attempt, shard, waits: false, steps, spills: None });
         let outcome = node.transactions().send_raw(shard, prepare.command(None)).await;
         assert_eq!(outcome, Ok(Ok(Reply::RowChanged { index: UNCLAIMED }.encode())));
     }

@@ -182,6 +182,9 @@ pub trait Database: Send + Sync {
     /// Returns the buffer's position, for a savepoint. It is zero without a buffer.
     fn mark(&self) -> u64;
 
+    /// Tells the buffer that no savepoint after a mark remains.
+    fn release_savepoints(&self, _mark: u64) {}
+
     /// Undoes the statements after a mark, and returns warnings about what remains of them.
     fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>>;
 

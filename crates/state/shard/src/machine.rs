@@ -368,7 +368,7 @@ impl ShardMachine {
         if command.service == upgrade::SERVICE_ID {
             return raise(transaction, level, command);
         }
-        if !locks.is_empty() && self.services.claims(command).iter().any(|it| locks.blocks(it)) {
+        if !locks.is_empty() && locks.hold_back(&self.services.claims(command), transaction)? {
             return Ok(Err(Rejected::Locked { service: command.service }));
         }
         let mut context = ServiceContext { transaction, dropped, fuel_used };

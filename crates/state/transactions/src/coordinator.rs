@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_shard::transactions::spills::SpillRef;
 use breccia_shard::transactions::{
     Attempt, Decide, Decision, Identity, Intent, PlacedStep, Reply, Request, with_lock_timeout,
 };
@@ -11,7 +12,7 @@ use breccia_types::limits::{REQUEST_ID_REMEMBERED, TRANSACTION_ATTEMPT_LIFETIME}
 use breccia_types::{Command, RequestError, RequestId, ShardId, Slot, Timestamp, Violation};
 
 use crate::delivery::{Backoff, deliver, exchange, is_transient, unavailable, unexpected};
-use crate::groups::{Group, group};
+use crate::groups::{Group, group, group_in_all};
 use crate::phases::Phases;
 use crate::{Cluster, Validator, finish, is_unknown};
 
@@ -46,6 +47,17 @@ pub struct Transaction {
     pub lock_timeout: Option<Duration>,
     /// The check against the transaction's snapshot, if it has one. It must have no request id.
     pub validator: Option<Arc<dyn Validator>>,
+    /// The writes that the shards already have.
+    pub spilled: Spilled,
+}
+
+/// The share of a transaction that it has spilled to the shards.
+#[derive(Debug, Clone, Default)]
+pub struct Spilled {
+    /// The spills. If there are any, every shard takes part in the commit.
+    pub spills: Vec<SpillRef>,
+    /// What the home stores under the request id, in place of the reports of all rows.
+    pub summary: Option<Changed>,
 }
 
 /// Commits a transaction, and returns when all its writes are readable. Dropping the future is safe,
@@ -185,11 +197,17 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
         }
         let mut backoff = Backoff::default();
         loop {
-            let groups = group(&self.cluster.placement(), self.home, &self.transaction.steps);
+            let Transaction { steps, spilled, validator, .. } = &self.transaction;
+            let placement = self.cluster.placement();
+            let is_simple =
+                validator.is_none() && spilled.spills.is_empty() && spilled.summary.is_none();
+            let groups = if spilled.spills.is_empty() {
+                group(&placement, self.home, steps)
+            } else {
+                group_in_all(&placement, steps)
+            };
             let result = match <[Group; 1]>::try_from(groups) {
-                Ok([only]) if self.transaction.validator.is_none() => {
-                    self.commit_in_one_shard(only).await
-                }
+                Ok([only]) if is_simple => self.commit_in_one_shard(only).await,
                 Ok(only) => Phases::begin(self).run(only.into()).await,
                 Err(groups) => Phases::begin(self).run(groups).await,
             };

@@ -38,3 +38,17 @@ pub(crate) fn group(placement: &Placement, home: Slot, steps: &[PlacedStep]) -> 
     groups.sort_unstable_by_key(|group| *group.slots.start());
     groups
 }
+
+/// Like [`group`], but every shard has a group, which covers all its slots.
+pub(crate) fn group_in_all(placement: &Placement, steps: &[PlacedStep]) -> Vec<Group> {
+    let empty = |(shard, slots)| Group { shard, slots, steps: Vec::new() };
+    let mut groups = Vec::from_iter(placement.shards().map(empty));
+    groups.sort_unstable_by_key(|group| *group.slots.start());
+    for step in steps {
+        let at = groups.partition_point(|group| *group.slots.end() < step.slot.get());
+        if let Some(group) = groups.get_mut(at) {
+            group.steps.push(step.clone());
+        }
+    }
+    groups
+}

@@ -16,8 +16,10 @@ mod validator;
 
 mod delivery;
 mod resolver;
+mod spills;
 
 pub use cluster::{Cluster, is_unknown};
-pub use coordinator::{Transaction, commit, recall};
+pub use coordinator::{Spilled, Transaction, commit, recall};
 pub use resolver::{finish, resolve, settle};
+pub use spills::{change_spill, drain, spill};
 pub use validator::Validator;

@@ -10,7 +10,7 @@ use breccia_shard::transactions::{
 };
 use breccia_types::edit::{Changed, Guard, IfPresent, Report};
 use breccia_types::transaction::Step;
-use breccia_types::{Rejected, RequestError, ShardId, Timestamp};
+use breccia_types::{Rejected, RequestError, ShardId, Slot, Timestamp};
 use futures::future::join_all;
 
 use crate::coordinator::{Coordinator, Failure};
@@ -44,12 +44,13 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
     pub(crate) fn begin(coordinator: &'a mut Coordinator<'c, C>) -> Self {
         let attempt = coordinator.new_attempt();
         coordinator.cluster.begin(&attempt);
+        let changed = Vec::from_iter(coordinator.transaction.spilled.summary.clone());
         Self {
             coordinator,
             attempt,
             participants: Vec::new(),
             discardable: Vec::new(),
-            changed: Vec::new(),
+            changed,
             returned_bytes: 0,
         }
     }
@@ -81,14 +82,16 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
         let has_reports = transaction.steps.iter().any(|placed| match &placed.step {
             Step::Edit(edit) => has_id || edit.action.report != Report::Nothing,
             _ => false,
-        });
+        }) || !self.changed.is_empty();
+        let has_spills = !transaction.spilled.spills.is_empty();
         let validator = transaction.validator.clone();
         let home_prepares = has_reports
+            || has_spills
             || validator.is_some()
             || (self.coordinator.waits && !self.coordinator.spares_home)
             || transaction.steps.iter().any(rejects_duplicate);
         let steps = if home_prepares { Vec::new() } else { std::mem::take(&mut home.steps) };
-        groups.retain(|group| !group.steps.is_empty());
+        groups.retain(|group| has_spills || !group.steps.is_empty());
         let mut failures = Vec::new();
         if self.coordinator.waits {
             // An attempt waits only for slots above those that it holds, so no cycle can form.
@@ -134,7 +137,10 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
         let Coordinator { cluster, waits, deadline, prepare_timeout, .. } = *self.coordinator;
         let deadline = deadline.min(cluster.elapsed().saturating_add(prepare_timeout));
         let has_edits = steps.iter().any(PlacedStep::is_edit);
-        let prepare = Prepare { attempt: self.attempt, shard, waits, steps };
+        let spills = &self.coordinator.transaction.spilled.spills;
+        let slot = Slot::new(*slots.start()).filter(|_| !spills.is_empty());
+        let spills = slot.map(|slot| (spills.clone(), slot));
+        let prepare = Prepare { attempt: self.attempt, shard, waits, steps, spills };
         let command = Request::Prepare(prepare).command(None);
         let command = with_lock_timeout(command, self.coordinator.transaction.lock_timeout);
         let reply = exchange(cluster, shard, command, deadline).await;

@@ -15,6 +15,9 @@ use breccia_types::{Slot, TableId, Timestamp};
 
 use crate::engine::Bounds;
 
+/// The length of what precedes a row's own raw key in the table of spilled writes.
+pub const SPILL_PREFIX_BYTES: usize = 16;
+
 const TABLE_BYTES: usize = 4;
 const INSTANT_BYTES: usize = 8;
 const TERMINATOR: [u8; 2] = [0, 0];

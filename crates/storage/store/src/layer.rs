@@ -1,4 +1,4 @@
-//! A snapshot with later writes laid over it.
+//! Lays writes over a snapshot or a cursor.
 
 use std::sync::Arc;
 
@@ -58,8 +58,7 @@ impl Layered {
         if rows.is_empty() && self.deleted.is_empty() {
             return base;
         }
-        let deleted = &self.deleted;
-        Box::new(LayeredCursor { base, rows, deleted, at: 0, is_forward: true, is_own: false })
+        overlay(base, BatchChanges { rows, deleted: &self.deleted, at: 0 })
     }
 }
 
@@ -104,21 +103,77 @@ impl Reader for Layered {
     }
 }
 
-struct LayeredCursor<'a> {
-    base: Box<dyn Cursor + 'a>,
-    rows: &'a [Row],
-    deleted: &'a [Bounds],
-    /// The next of `rows` in the direction of the cursor. It is out of range beyond either end.
-    at: usize,
-    is_forward: bool,
-    /// Whether the cursor is at that row, and not at the item of `base`.
-    is_own: bool,
+/// A position in the sorted writes of a layer.
+pub trait Changes {
+    /// Moves to the first write that is not before `key` in a direction, or to the first of all.
+    fn seek(&mut self, key: Option<&[u8]>, is_forward: bool);
+    /// Moves to the next write in the direction of the last seek.
+    fn step(&mut self, is_forward: bool);
+    /// Returns the raw key of the write, and its value unless it is a deletion.
+    fn item(&self) -> Option<(&[u8], Option<&[u8]>)>;
+
+    /// Whether a range deletion of the layer covers a key.
+    fn hides(&self, _key: &[u8]) -> bool {
+        false
+    }
+
+    /// Returns the error that has ended the writes early, if any.
+    ///
+    /// # Errors
+    /// As [`Cursor::status`].
+    fn status(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
-impl LayeredCursor<'_> {
-    /// Continues from the first `rows_before` rows of the layer, after `base` has been positioned.
-    fn start(&mut self, rows_before: usize, is_forward: bool) {
-        self.at = rows_before.wrapping_sub(usize::from(!is_forward));
+/// Returns a cursor over the rows that `base` would have after some changes within its bounds.
+pub fn overlay<'a>(base: Box<dyn Cursor + 'a>, changes: impl Changes + 'a) -> Box<dyn Cursor + 'a> {
+    Box::new(LayeredCursor { base, changes, is_forward: true, is_own: false, has_failed: false })
+}
+
+struct BatchChanges<'a> {
+    rows: &'a [Row],
+    deleted: &'a [Bounds],
+    /// Out of range beyond either end.
+    at: usize,
+}
+
+impl Changes for BatchChanges<'_> {
+    fn seek(&mut self, key: Option<&[u8]>, is_forward: bool) {
+        let is_before = |(own, _): &Row| match key {
+            Some(key) if is_forward => own.as_slice() < key,
+            Some(key) => own.as_slice() <= key,
+            None => !is_forward,
+        };
+        self.at = self.rows.partition_point(is_before).wrapping_sub(usize::from(!is_forward));
+    }
+
+    fn step(&mut self, is_forward: bool) {
+        self.at = if is_forward { self.at + 1 } else { self.at.wrapping_sub(1) };
+    }
+
+    fn item(&self) -> Option<(&[u8], Option<&[u8]>)> {
+        self.rows.get(self.at).map(|(key, value)| (key.as_slice(), value.as_deref()))
+    }
+
+    fn hides(&self, key: &[u8]) -> bool {
+        covers(self.deleted, key)
+    }
+}
+
+struct LayeredCursor<'a, C> {
+    base: Box<dyn Cursor + 'a>,
+    changes: C,
+    is_forward: bool,
+    /// Whether the cursor is at the item of `changes`, and not at that of `base`.
+    is_own: bool,
+    has_failed: bool,
+}
+
+impl<C: Changes> LayeredCursor<'_, C> {
+    /// Continues after `base` has been positioned.
+    fn start(&mut self, key: Option<&[u8]>, is_forward: bool) {
+        self.changes.seek(key, is_forward);
         self.is_forward = is_forward;
         self.settle();
     }
@@ -127,19 +182,22 @@ impl LayeredCursor<'_> {
     fn settle(&mut self) {
         loop {
             let stored = self.base.item().map(|(key, _)| key);
-            let comes_first = |(own, _): &&Row| match stored {
-                Some(stored) if self.is_forward => own.as_slice() <= stored,
-                Some(stored) => own.as_slice() >= stored,
-                // Rows of the layer must not stand in for unreadable ones.
-                None => self.base.status().is_ok(),
+            let change = self.changes.item();
+            // The rows of one side must not stand in for unreadable ones of the other.
+            self.has_failed = (stored.is_none() && self.base.status().is_err())
+                || (change.is_none() && self.changes.status().is_err());
+            let comes_first = |(own, _): &(&[u8], _)| match stored {
+                Some(stored) if self.is_forward => *own <= stored,
+                Some(stored) => *own >= stored,
+                None => true,
             };
-            let own = self.rows.get(self.at).filter(comes_first);
+            let own = change.filter(comes_first);
             let is_hidden = match own {
                 Some((own, _)) => stored == Some(own),
-                None => stored.is_some_and(|key| covers(self.deleted, key)),
+                None => stored.is_some_and(|key| self.changes.hides(key)),
             };
             self.is_own = own.is_some() && !is_hidden;
-            if !is_hidden && own.is_none_or(|(_, value)| value.is_some()) {
+            if self.has_failed || (!is_hidden && own.is_none_or(|(_, value)| value.is_some())) {
                 return;
             }
             self.leave();
@@ -149,8 +207,7 @@ impl LayeredCursor<'_> {
     /// Moves past the item of the chosen side.
     fn leave(&mut self) {
         match (self.is_own, self.is_forward) {
-            (true, true) => self.at += 1,
-            (true, false) => self.at = self.at.wrapping_sub(1),
+            (true, is_forward) => self.changes.step(is_forward),
             (false, true) => self.base.next(),
             (false, false) => self.base.prev(),
         }
@@ -174,25 +231,25 @@ impl LayeredCursor<'_> {
     }
 }
 
-impl Cursor for LayeredCursor<'_> {
+impl<C: Changes> Cursor for LayeredCursor<'_, C> {
     fn seek(&mut self, key: &[u8]) {
         self.base.seek(key);
-        self.start(self.rows.partition_point(|(own, _)| own.as_slice() < key), true);
+        self.start(Some(key), true);
     }
 
     fn seek_for_prev(&mut self, key: &[u8]) {
         self.base.seek_for_prev(key);
-        self.start(self.rows.partition_point(|(own, _)| own.as_slice() <= key), false);
+        self.start(Some(key), false);
     }
 
     fn seek_to_first(&mut self) {
         self.base.seek_to_first();
-        self.start(0, true);
+        self.start(None, true);
     }
 
     fn seek_to_last(&mut self) {
         self.base.seek_to_last();
-        self.start(self.rows.len(), false);
+        self.start(None, false);
     }
 
     fn next(&mut self) {
@@ -204,15 +261,18 @@ impl Cursor for LayeredCursor<'_> {
     }
 
     fn item(&self) -> Option<(&[u8], &[u8])> {
+        if self.has_failed {
+            return None;
+        }
         if !self.is_own {
             return self.base.item();
         }
-        let (key, value) = self.rows.get(self.at)?;
-        Some((key, value.as_deref()?))
+        let (key, value) = self.changes.item()?;
+        Some((key, value?))
     }
 
     fn status(&self) -> Result<(), StoreError> {
-        self.base.status()
+        self.base.status().and_then(|()| self.changes.status())
     }
 }
 

@@ -48,7 +48,7 @@ pub use engine::{
 };
 pub use error::StoreError;
 pub use export::{CapturedExport, ExportFault};
-pub use layer::Layered;
+pub use layer::{Changes, Layered, overlay};
 pub use lazy::LazySnapshot;
 pub use log::{LogOp, LogRow, LogStore, MemoryLog, RocksLog, RocksLogOptions, ScanLimits};
 pub use marks::RowMarks;

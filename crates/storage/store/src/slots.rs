@@ -10,7 +10,7 @@ use breccia_ring::slot_of;
 use breccia_types::redis::Database;
 use breccia_types::table::{
     ADVISORY_LOCKS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, INDEX_ENTRIES_TABLE_ID,
-    MEMBERS_TABLE_ID, RowKind, TRANSACTIONS_TABLE_ID, UNIQUE_ENTRIES_TABLE_ID,
+    MEMBERS_TABLE_ID, RowKind, SPILLS_TABLE_ID, TRANSACTIONS_TABLE_ID, UNIQUE_ENTRIES_TABLE_ID,
 };
 use breccia_types::{Partition, Slot, Table, TableId};
 
@@ -57,6 +57,7 @@ impl SlotRules {
             UNIQUE_ENTRIES_TABLE_ID | ADVISORY_LOCKS_TABLE_ID => {
                 Some(slot_of(Partition::WholeKey, key))
             }
+            SPILLS_TABLE_ID => self.slot_of(raw.get(key::SPILL_PREFIX_BYTES..)?),
             // The database is followed by the time of the expiry, and by the key that expires.
             EXPIRIES_TABLE_ID => {
                 Some(slot_of(Database::with_id(*key.first()?)?.partition(), key.get(1 + 8..)?))

@@ -22,6 +22,8 @@ pub mod http;
 
 #[cfg(feature = "node")]
 pub mod phases;
+#[cfg(feature = "node")]
+pub mod spills;
 
 pub mod process;
 

@@ -36,7 +36,8 @@ impl Phased {
         let id = expires_at.as_micros().cast_unsigned();
         let attempt = Attempt { expires_at, id, coordinator: node.id(), home: home.slot };
         let placement = node.placement();
-        let prepare = Prepare { attempt, shard: placement.shard_of(slot), waits: false, steps };
+        let prepare =
+            Prepare { attempt, shard: placement.shard_of(slot), waits: false, steps, spills: None };
         let reply = send(node, slot, Request::Prepare(prepare.clone()).command(None)).await;
         let Reply::Prepared { at } = reply else { panic!("{reply:?}") };
         let slots = placement.slot_range(prepare.shard).expect("a data shard");
@@ -149,7 +150,7 @@ fn placed(index: u32, TableStep { table, step }: TableStep) -> PlacedStep {
     PlacedStep { index, slot, step }
 }
 
-async fn send(node: &Node, slot: Slot, command: Command) -> Reply {
+pub(crate) async fn send(node: &Node, slot: Slot, command: Command) -> Reply {
     let shard = node.placement().shard_of(slot);
     let outcome = node.transactions().send_raw(shard, command).await;
     Reply::decode(outcome.expect("is sent").expect("is applied")).expect("decodes")

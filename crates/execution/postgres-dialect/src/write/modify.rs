@@ -21,6 +21,8 @@ pub struct Modify {
     pub query: Arc<Analyzed>,
     /// The form in which the shards evaluate the change, if it fits their programs.
     pub short_path: Option<ShortPath>,
+    /// Whether a join can make the queries return a key several times.
+    pub repeats_keys: bool,
 }
 
 /// The rows to edit, and the programs that do so.
@@ -63,6 +65,7 @@ impl Modify {
             layout: schema.map(|schema| Layout::without_defaults(&from.table.name, schema)),
             query: from.query(&change, targets),
             short_path: by_key(&change, from).or_else(|| by_query(&change, from)),
+            repeats_keys: matches!(from.source, Source::Join(_)),
             change,
         })
     }

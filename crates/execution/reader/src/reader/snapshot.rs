@@ -60,6 +60,11 @@ impl Consistent {
         is_valid
     }
 
+    /// Makes all reads use pins, which alone can include a transaction's spills.
+    pub(super) const fn pin(&mut self) {
+        self.failures = ATTEMPTS_MAX;
+    }
+
     pub(super) const fn is_pinning(&self) -> bool {
         self.failures >= ATTEMPTS_MAX
     }

@@ -1,5 +1,4 @@
-//! Loads that are a transaction or part of one: a small one is buffered, and a large one needs a
-//! private copy.
+//! Loads that are a transaction or part of one.
 
 use breccia_node::typed::CopyPurpose;
 use breccia_postgres_dialect::write::Isolation;
@@ -9,15 +8,13 @@ use breccia_types::RequestError;
 use breccia_types::edit::{Edited, Report};
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 
+use super::rounds::{ROUND_BYTES, ROUND_ROWS};
 use super::source::{LoadRow, Round, Source};
 use super::{Destination, staged_result};
 use crate::errors::definite;
-use crate::transaction::{SPILL_SIZE, Size, outgrown};
+use crate::progress::Notices;
+use crate::transaction::{STORE_SIZE, Size};
 use crate::{Request, Transaction};
-
-const LARGE_LOAD_HINT: &str = "A larger load needs a table that the transaction has created or \
-    truncated, or an empty one that it has not written. To add the rows to others, run \
-    `set breccia.non_atomic = on`, and load them without `begin`.";
 
 impl Destination {
     pub(super) async fn load_in(
@@ -26,31 +23,93 @@ impl Destination {
         mut source: Source<'_>,
         request: Request<'_>,
     ) -> Result<u64> {
-        transaction.spill().await?;
+        transaction.store_copies().await?;
+        transaction.make_room(request).await?;
         let is_private = transaction.is_private(self.table.id);
         let used = transaction.size();
         let room = Size {
             steps: TRANSACTION_COMMANDS_MAX.saturating_sub(used.steps),
             bytes: TRANSACTION_BYTES_MAX.saturating_sub(used.bytes),
         };
-        let limit = if is_private { SPILL_SIZE } else { room };
+        let limit = if is_private { STORE_SIZE } else { room };
         let first = source.round(limit.steps, limit.bytes).await?;
         if source.has_ended() {
-            let edits = self.edits(&first.rows, Report::Nothing);
-            let applying = transaction.apply(&self.table, edits, self.codec(), request);
-            match request.interruptible(async { Ok(applying.await) }).await? {
-                Ok(_) => return Ok(first.rows.len() as u64),
+            match self.apply(transaction, &first.rows, request).await? {
                 Err(RequestError::TransactionTooLarge { .. }) => {}
                 Err(error) => return Err(self.failure(error, &first.rows)),
+                Ok(()) => return Ok(first.rows.len() as u64),
             }
         }
         if !is_private {
-            return self.load_copy(transaction, first, source, request).await;
+            // A copy that replaces the table could not be validated against a snapshot.
+            let is_untouched =
+                !transaction.has_snapshot() && !transaction.has_written(self.table.id);
+            return if is_untouched && self.is_empty().await? {
+                self.load_copy(transaction, first, source, request).await
+            } else {
+                self.spill(transaction, first, source, request).await
+            };
         }
         transaction.store(self.table.id).await?;
         transaction.note_stored(self.table.id, transaction.tick());
         transaction.note_filled(self.table.id);
         staged_result(self.write_all(Some(first), source, request).await)
+    }
+
+    async fn apply(
+        &self,
+        transaction: &Transaction,
+        rows: &[LoadRow],
+        request: Request<'_>,
+    ) -> Result<Result<(), RequestError>> {
+        let edits = self.edits(rows, Report::Nothing);
+        let applying = transaction.apply(&self.table, edits, self.codec(), request);
+        request.interruptible(async { Ok(applying.await.map(drop)) }).await
+    }
+
+    /// Adds any number of rows to a live table, in a transaction of their own.
+    pub(super) async fn load_alone(
+        &self,
+        first: Round,
+        source: Source<'_>,
+        request: Request<'_>,
+    ) -> Result<u64> {
+        let own = Transaction::new(&self.node, Isolation::ReadCommitted, request.account);
+        let loading = async {
+            let count = self.spill(&own, first, source, request).await?;
+            let earlier = own.commit_alone(count, request).await?;
+            Ok(earlier.and_then(|it| it.summarized_count()).unwrap_or(count))
+        };
+        let result = loading.await;
+        own.locks.release_all(false).done().await;
+        result
+    }
+
+    /// Adds any number of rows to a transaction.
+    async fn spill(
+        &self,
+        transaction: &Transaction,
+        mut round: Round,
+        mut source: Source<'_>,
+        request: Request<'_>,
+    ) -> Result<u64> {
+        let mut count = 0;
+        let mut notices = Notices::start();
+        loop {
+            for rows in round.pieces(ROUND_ROWS, ROUND_BYTES) {
+                transaction.make_room(request).await?;
+                self.apply(transaction, rows, request)
+                    .await?
+                    .map_err(|it| self.failure(it, rows))?;
+                count += rows.len() as u64;
+                notices.report(request, count, "loaded");
+            }
+            if source.has_ended() {
+                return Ok(count);
+            }
+            drop(round);
+            round = source.round(ROUND_ROWS, ROUND_BYTES).await?;
+        }
     }
 
     fn codec(&self) -> Option<RowCodec> {
@@ -92,11 +151,6 @@ impl Destination {
         source: Source<'_>,
         request: Request<'_>,
     ) -> Result<u64> {
-        if transaction.has_written(self.table.id)
-            || !self.node.typed_tables().is_empty(&self.table).await.map_err(definite)?
-        {
-            return Err(outgrown().with_hint(LARGE_LOAD_HINT));
-        }
         let mut view = transaction.view();
         let copy = view.replace(&transaction.tables(), &self.table, CopyPurpose::Load).await;
         let staged = Self { table: copy.map_err(definite)?, ..self.clone() };

@@ -17,11 +17,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::source::{LoadRow, Round, Source};
 use super::{Destination, at_line};
+use crate::progress::Notices;
 use crate::request::canceled;
 use crate::{Request, error_of};
 
-const ROUND_ROWS: usize = 16_000;
-const ROUND_BYTES: usize = 2 << 20;
+pub(super) const ROUND_ROWS: usize = 16_000;
+pub(super) const ROUND_BYTES: usize = 2 << 20;
 /// The rounds that are written while the next one is read.
 const ROUNDS_MAX: usize = 3;
 /// A part is one command, for which the other writes of its shard wait.
@@ -31,7 +32,6 @@ const PARTS_MAX: usize = 32;
 /// How long a part is retried while its shard is busy or has no leader.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The rows that have certainly been written, and the reason why others have not.
 #[derive(Default)]
@@ -58,7 +58,7 @@ impl Destination {
         // Rounds are tasks, so that they proceed while the source waits for input or memory.
         let mut rounds = JoinSet::new();
         let mut next = first;
-        let mut noticed_at = Instant::now();
+        let mut notices = Notices::start();
         while progress.error.is_none() {
             if let Some(round) = next.take() {
                 let context =
@@ -78,11 +78,7 @@ impl Destination {
             {
                 progress.add(ended);
             }
-            if noticed_at.elapsed() >= NOTICE_INTERVAL {
-                noticed_at = Instant::now();
-                let message = format!("{} rows loaded so far", progress.rows);
-                request.host.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, message));
-            }
+            notices.report(request, progress.rows, "loaded");
         }
         while let Some(ended) = rounds.join_next().await {
             progress.add(ended);

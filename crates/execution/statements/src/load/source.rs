@@ -120,6 +120,27 @@ impl<'a> Source<'a> {
     }
 }
 
+impl Round {
+    /// Divides the rows into pieces that stay within the limits, unless they are single rows.
+    pub(super) fn pieces(
+        &self,
+        steps_max: usize,
+        bytes_max: usize,
+    ) -> impl Iterator<Item = &[LoadRow]> {
+        let mut rest = self.rows.as_slice();
+        std::iter::from_fn(move || {
+            let mut steps = 0;
+            let mut bytes = 0;
+            let fitting = rest.iter().take_while(|row| {
+                steps += 1 + ENTRY_STEPS * row.uniques;
+                bytes += row.bytes();
+                steps <= steps_max && bytes <= bytes_max
+            });
+            rest.split_off(..fitting.count().max(1))
+        })
+    }
+}
+
 impl Encoder {
     fn step(&mut self, table: &str, uniques: usize, scope: &Scope<'_>) -> Result<Vec<LoadRow>> {
         let mut encoded = Vec::with_capacity(self.rows.len());

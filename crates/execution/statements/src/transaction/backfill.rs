@@ -27,7 +27,13 @@ impl Transaction {
             return Ok(!self.has_written(table));
         };
         let first = self.first_schema(table, &schema);
+        if self.buffer.lock().spilled.get(&table).is_some_and(|spilled| !spilled.only_fills) {
+            return Ok(false);
+        }
         let Some(updates) = self.updates(table) else { return Ok(false) };
+        if updates.is_empty() {
+            return Ok(true);
+        }
         let comparing = request.compute(move |_, budget| {
             let columns = schema.columns.iter();
             let added = Vec::from_iter(columns.map(|it| first.position_of(it.id).is_none()));

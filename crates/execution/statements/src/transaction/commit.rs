@@ -1,14 +1,15 @@
 //! Commits the rows that a transaction's statements have left.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::route::slot_of;
-use breccia_node::{StatementId, TableStep, TransactionSnapshot};
+use breccia_node::{Spilled, StatementId, TableStep, TransactionSnapshot};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_resources::memory::REQUEST_COPIES;
 use breccia_shard::kv::condition::tag_of;
-use breccia_types::edit::{Action, Edit, Guard, IfAbsent, IfPresent};
+use breccia_types::edit::{Action, Changed, Edit, Edited, Guard, IfAbsent, IfPresent};
 use breccia_types::kv::{Expiry, Row};
 use breccia_types::limits::TRANSACTION_BYTES_MAX;
 use breccia_types::lock::RowMode;
@@ -20,12 +21,23 @@ use std::collections::HashMap;
 use tokio::time::timeout;
 
 use super::log::{Entry, Log};
-use super::{Transaction, outgrown};
+use super::{Size, Transaction, outgrown};
 use crate::errors::{definite, error_of_lock};
 use crate::{Request, Statements, error_of};
 
 /// How long a failed commit waits for the current tables, which its retry needs.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How some steps are committed.
+#[derive(Default)]
+struct Commit<'a> {
+    spilled: Spilled,
+    /// The snapshot against which they are validated.
+    snapshot: Option<&'a TransactionSnapshot>,
+    id: Option<StatementId>,
+    /// Whether the commit ends the transaction's locks.
+    releases: bool,
+}
 
 impl Statements {
     /// Commits a transaction, which must not be used again.
@@ -53,9 +65,14 @@ impl Statements {
 impl Transaction {
     /// Commits the rows of one table now, so that no rollback undoes them.
     pub(crate) async fn flush(&self, table: TableId) -> Result<()> {
+        self.check_spills()?;
+        self.complete_spill(table).await?;
         let steps = self.row_steps(Some(table));
         self.reserve_copies(&steps).await?;
-        self.send(steps, None, false).await?;
+        let mut spills = self.locks.spills();
+        spills.retain(|spill| spill.table.id == table);
+        let spilled = Spilled { spills, summary: None };
+        self.send(steps, Commit { spilled, ..Commit::default() }).await?;
         self.discard(table);
         Ok(())
     }
@@ -65,12 +82,33 @@ impl Transaction {
         self.commit_steps(steps, true).await
     }
 
+    /// Commits a transaction that has run one statement with `count` rows. Returns the result of an
+    /// earlier call with the request's id, if that has committed instead.
+    pub(crate) async fn commit_alone(
+        &self,
+        count: u64,
+        request: Request<'_>,
+    ) -> Result<Option<Edited>> {
+        let steps = request.interruptible(self.steps()).await?;
+        let summary = request.id.map(|_| Changed::summary(count, rand::random()));
+        let spilled = Spilled { spills: self.locks.spills(), summary: summary.clone() };
+        let commit = Commit { spilled, snapshot: None, id: request.id, releases: true };
+        let edited = self.send(steps, commit).await?;
+        let is_own = summary.is_none_or(|summary| edited.changed == [summary]);
+        self.locks.release_all(is_own).done().await;
+        Ok((!is_own).then_some(edited))
+    }
+
     /// Returns the steps of the commit, once there is memory to send them. Locks that no step
     /// proves are confirmed instead.
     pub(super) async fn steps(&self) -> Result<Vec<TableStep>> {
+        self.check_spills()?;
+        for table in self.written_tables() {
+            self.complete_spill(table).await?;
+        }
         let mut steps = self.row_steps(None);
         // A snapshot must also be validated against the rows that were only locked.
-        if !steps.is_empty() || self.has_snapshot() {
+        if !self.written_tables().is_empty() || self.has_snapshot() {
             steps.append(&mut self.lock_steps());
         }
         self.locks.confirm(steps.is_empty()).await.map_err(error_of_lock)?;
@@ -92,27 +130,35 @@ impl Transaction {
 
     fn row_steps(&self, only: Option<TableId>) -> Vec<TableStep> {
         let buffer = self.buffer.lock();
-        let has_room = 2 * buffer.size().bytes <= TRANSACTION_BYTES_MAX;
-        let mut steps = Vec::new();
-        for log in buffer.logs.values().filter(|log| only.is_none_or(|only| only == log.table.id)) {
-            let schema = self.node.catalog().schema_of(log.table.id);
-            let guard = |entry: &Entry, stored: &Row| match &schema {
-                // A rewrite does not wait for locks.
-                Some(schema) if !schema.rewrites().is_empty() => Guard::Changes(true),
-                // The claims of unique values are planned from the old row, which this saves reading.
-                Some(schema)
-                    if has_room
-                        && schema.has_uniques()
-                        && entry.row.value.is_some()
-                        && entry.edit.reads() =>
-                {
-                    Guard::Value(Some(stored.value.clone()))
-                }
-                _ => tag_of(log.table.to_ref().kind, stored).map_or(Guard::None, Guard::Tag),
-            };
-            log.add_steps(guard, &mut steps);
-        }
-        steps
+        let size = buffer.size();
+        let logs = buffer.logs.values().filter(|log| only.is_none_or(|only| only == log.table.id));
+        logs.flat_map(|log| self.steps_of(log, log.positions(), size)).collect()
+    }
+
+    /// Returns the steps for some entries of a log, which are sent as part of a total `size`.
+    pub(super) fn steps_of(
+        &self,
+        log: &Log,
+        positions: Range<usize>,
+        size: Size,
+    ) -> Vec<TableStep> {
+        let has_room = 2 * size.bytes <= TRANSACTION_BYTES_MAX;
+        let schema = self.node.catalog().schema_of(log.table.id);
+        let guard = |entry: &Entry, stored: &Row| match &schema {
+            // A rewrite does not wait for locks.
+            Some(schema) if !schema.rewrites().is_empty() => Guard::Changes(true),
+            // The claims of unique values are planned from the old row, which this saves reading.
+            Some(schema)
+                if has_room
+                    && schema.has_uniques()
+                    && entry.row.value.is_some()
+                    && entry.edit.reads() =>
+            {
+                Guard::Value(Some(stored.value.clone()))
+            }
+            _ => tag_of(log.table.to_ref().kind, stored).map_or(Guard::None, Guard::Tag),
+        };
+        log.steps(positions, guard)
     }
 
     /// Returns a step for each row that is locked but not written, which makes the commit depend
@@ -139,32 +185,42 @@ impl Transaction {
         steps
     }
 
-    async fn reserve_copies(&self, steps: &[TableStep]) -> Result<()> {
-        let bytes: usize = steps.iter().map(|it| it.step.bytes()).sum();
+    pub(super) async fn reserve_copies(
+        &self,
+        steps: impl IntoIterator<Item = &TableStep>,
+    ) -> Result<()> {
+        let bytes: usize = steps.into_iter().map(|it| it.step.bytes()).sum();
         self.reserve((REQUEST_COPIES - 1) * bytes).await
     }
 
-    /// Commits the last steps, which must be valid for the snapshot if there is one.
+    /// Commits the last steps and all spills, which must be valid for the snapshot if there is one.
     pub(super) async fn commit_steps(&self, steps: Vec<TableStep>, releases: bool) -> Result<()> {
-        let snapshot = self.snapshot().filter(|_| !steps.is_empty());
-        self.send(steps, snapshot.as_deref(), releases).await
+        let spills = self.locks.spills();
+        let snapshot = self.snapshot().filter(|_| !(steps.is_empty() && spills.is_empty()));
+        let spilled = Spilled { spills, summary: None };
+        let commit = Commit { spilled, snapshot: snapshot.as_deref(), id: None, releases };
+        self.send(steps, commit).await.map(drop)
     }
 
-    async fn send(
-        &self,
-        steps: Vec<TableStep>,
-        snapshot: Option<&TransactionSnapshot>,
-        releases: bool,
-    ) -> Result<()> {
-        let writes = self.size().steps > 0;
-        let transactions = self.node.transactions().holding(&self.locks, releases);
+    async fn send(&self, steps: Vec<TableStep>, commit: Commit<'_>) -> Result<Edited> {
+        let Commit { spilled, snapshot, id, releases } = commit;
+        let writes = !self.written_tables().is_empty() || id.is_some();
+        let transactions =
+            self.node.transactions().holding(&self.locks, releases).including(&spilled);
         let sent = if let Some(snapshot) = snapshot {
             Box::pin(snapshot.commit(transactions, steps)).await
         } else {
-            let id = self.id_for(&steps);
-            transactions.edit(steps, id).await.map(drop)
+            let id = id.or_else(|| self.id_for(&steps).filter(|_| spilled.spills.is_empty()));
+            transactions.edit(steps, id).await
         };
-        let Err(error) = sent else { return Ok(()) };
+        let error = match sent {
+            Ok(edited) if spilled.spills.is_empty() => return Ok(edited),
+            Ok(edited) => {
+                Box::pin(self.locks.drain(&spilled.spills)).await;
+                return Ok(edited);
+            }
+            Err(error) => error,
+        };
         Err(match error {
             RequestError::GuardFailed { .. } if snapshot.is_some() => {
                 conflict("a concurrent update")
@@ -211,9 +267,14 @@ impl Transaction {
 }
 
 impl Log {
-    /// Adds the steps that store each row's last value. They fail if the committed row has changed
-    /// despite its lock, as it does by expiring.
-    fn add_steps(&self, guard_of: impl Fn(&Entry, &Row) -> Guard, steps: &mut Vec<TableStep>) {
+    /// Returns the steps that store each row's last value among some entries. They fail if the
+    /// committed row has changed despite its lock, as it does by expiring.
+    fn steps(
+        &self,
+        positions: Range<usize>,
+        guard_of: impl Fn(&Entry, &Row) -> Guard,
+    ) -> Vec<TableStep> {
+        let mut steps = Vec::new();
         let table = self.table.to_ref();
         let mut last = Arc::new(Action::default());
         let mut add = |entry: &Entry, (if_absent, if_present), guard| {
@@ -228,8 +289,8 @@ impl Log {
             steps.push(step_of(&self.table, Edit { row, guard, ..edit }));
         };
         let insert = (IfAbsent::Insert, IfPresent::Fail);
-        for entry in self.rows() {
-            let Some(stored) = &entry.stored else {
+        for (entry, before) in self.changes(positions) {
+            let Some(stored) = &before else {
                 let nothing = (IfAbsent::Skip, IfPresent::Skip);
                 add(entry, if entry.row.value.is_some() { insert } else { nothing }, Guard::None);
                 continue;
@@ -247,6 +308,7 @@ impl Log {
                 add(entry, (IfAbsent::Skip, IfPresent::Replace), guard);
             }
         }
+        steps
     }
 }
 

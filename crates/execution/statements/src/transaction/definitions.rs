@@ -6,6 +6,7 @@ use std::sync::Arc;
 use breccia_node::typed::{BlockTables, CopyPurpose, TableNames};
 use breccia_postgres_dialect::{Catalog, UserTable};
 use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_reader::overlay::Overlay;
 use breccia_resources::memory::Reservation;
 use breccia_schema::{ColumnId, Schema};
 use breccia_sql::Sql;
@@ -64,7 +65,7 @@ impl Statements {
     /// Returns an executor for the tables of a request's transaction, if they differ from ours.
     pub(crate) fn within(&self, request: Request<'_>) -> Option<Box<Self>> {
         let node = self.node.catalog().with_names(request.transaction?.names()?);
-        Some(Box::new(Self { sql: self.sql.at(node.clone()), node }))
+        Some(Box::new(Self { sql: self.sql.at(node.clone()), node, overlay: None }))
     }
 }
 
@@ -72,8 +73,12 @@ impl Transaction {
     /// Returns an engine whose queries see the transaction's present tables and rows.
     #[must_use]
     pub fn reader(&self, sql: &Sql) -> Sql {
+        self.reader_over(sql, self.overlay())
+    }
+
+    pub(crate) fn reader_over(&self, sql: &Sql, overlay: Overlay) -> Sql {
         let own = self.names().map(|names| sql.at(self.node.catalog().with_names(names)));
-        own.unwrap_or_else(|| sql.clone()).with_overlay(self.overlay())
+        own.unwrap_or_else(|| sql.clone()).with_overlay(overlay)
     }
 
     /// Applies the transaction's definitions to its user's catalog. The result is the same `Arc`
@@ -128,7 +133,7 @@ impl Transaction {
     /// Returns a mark for [`Transaction::roll_back_to`], and keeps the present tables for it.
     #[must_use]
     pub fn savepoint(&self) -> u64 {
-        let mark = self.mark();
+        let mark = self.hold_mark();
         let Definitions { view, saved, .. } = &mut *self.definitions.lock();
         if let Some(view) = view
             && saved.last_key_value().is_none_or(|(_, last)| !Arc::ptr_eq(last, view))

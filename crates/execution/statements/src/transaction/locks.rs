@@ -109,6 +109,8 @@ impl Transaction {
     /// Releases the locks that were taken after a mark, ahead of the rollback to it.
     pub fn release_after(&self, mark: u64) {
         self.keep_releasing(self.locks.release_from(mark + 1, |_, _| false));
+        self.keep_releasing(self.locks.undo_spills(mark));
+        self.note_spills();
     }
 
     /// Releases all locks of a transaction that has been rolled back.
@@ -122,7 +124,7 @@ impl Transaction {
         std::mem::take(&mut self.buffer.lock().releases)
     }
 
-    fn keep_releasing(&self, releasing: Releasing) {
+    pub(super) fn keep_releasing(&self, releasing: Releasing) {
         if !releasing.is_empty() {
             self.buffer.lock().releases.push(releasing);
         }
@@ -131,6 +133,19 @@ impl Transaction {
     /// Whether the transaction has written a row.
     pub(crate) fn has_row(&self, table: TableId, key: &[u8]) -> bool {
         self.buffer.lock().overlay.get(table, key).is_some()
+    }
+
+    /// Whether the transaction has written a row after a mark, given the result of locking it.
+    pub(crate) fn has_written_since(
+        &self,
+        mark: u64,
+        table: TableId,
+        key: &[u8],
+        locked: &LockedRow,
+    ) -> bool {
+        let buffer = self.buffer.lock();
+        let buffered = buffer.logs.get(&table).and_then(|log| log.latest(key)).map(|it| it.stamp);
+        buffered.or(locked.spilled_at).is_some_and(|stamp| stamp > mark)
     }
 
     /// No other transaction can find a row that this one has inserted, or that is in its own table.
@@ -310,7 +325,7 @@ impl Transaction {
     }
 }
 
-pub(super) fn mode_of(edit: &Edit) -> RowMode {
+pub(crate) fn mode_of(edit: &Edit) -> RowMode {
     match (edit.action.if_absent, edit.action.if_present) {
         (IfAbsent::Insert, IfPresent::Fail | IfPresent::Skip) => RowMode::Insert,
         (_, IfPresent::Delete) => RowMode::Delete,

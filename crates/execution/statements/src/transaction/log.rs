@@ -1,6 +1,7 @@
 //! A transaction's edits of one table, and the rows that they leave.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use breccia_reader::overlay::{BufferedRow, Overlay};
@@ -29,7 +30,7 @@ pub(super) struct Entry {
     pub(super) edit: Edit,
     pub(super) row: BufferedRow,
     pub(super) expires_at: Option<Timestamp>,
-    /// The committed row.
+    /// The row as it is committed, or as the transaction has spilled it.
     pub(super) stored: Option<Row>,
     /// The expiry that the edits have given the row, or [`Expiry::Never`] if none has.
     pub(super) expiry: Expiry,
@@ -40,6 +41,15 @@ pub(super) struct Entry {
     pub(super) total: Size,
     /// The position of the row's previous entry, which the log fills in.
     pub(super) previous: Option<usize>,
+}
+
+/// Entries between which there is no savepoint.
+pub(super) struct Segment {
+    pub(super) positions: Range<usize>,
+    /// The stamp of the last entry.
+    pub(super) stamp: u64,
+    /// The last savepoint before the entries, or zero.
+    pub(super) savepoint: u64,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +73,53 @@ impl Log {
 
     pub(super) fn edits(&self) -> impl Iterator<Item = &Edit> {
         self.entries.iter().map(|entry| &entry.edit)
+    }
+
+    /// The revision of the schema for which the edits were planned.
+    pub(super) fn revision(&self) -> Option<u64> {
+        self.edits().next()?.action.revision
+    }
+
+    pub(super) fn positions(&self) -> Range<usize> {
+        0..self.entries.len()
+    }
+
+    /// Divides the entries at savepoints, which must ascend.
+    pub(super) fn segments<'a>(
+        &'a self,
+        savepoints: &'a [u64],
+    ) -> impl Iterator<Item = Segment> + 'a {
+        let before = |entry: &Entry| savepoints.partition_point(|mark| *mark < entry.stamp);
+        let mut end = 0;
+        self.entries.chunk_by(move |left, right| before(left) == before(right)).filter_map(
+            move |entries| {
+                let last = entries.last()?;
+                let savepoint =
+                    savepoints.get(before(last).wrapping_sub(1)).copied().unwrap_or_default();
+                end += entries.len();
+                Some(Segment { positions: end - entries.len()..end, stamp: last.stamp, savepoint })
+            },
+        )
+    }
+
+    /// Returns the last entry of each row among some positions, with the row as it was before them.
+    pub(super) fn changes(&self, positions: Range<usize>) -> Vec<(&Entry, Option<Row>)> {
+        let start = positions.start;
+        let entries = self.entries.get(positions).unwrap_or_default();
+        let replaced =
+            HashSet::<usize>::from_iter(entries.iter().filter_map(|entry| entry.previous));
+        let latest = entries.iter().zip(start..).filter(|(_, at)| !replaced.contains(at));
+        let before = |entry: &Entry| {
+            let mut earlier =
+                std::iter::successors(entry.previous, |at| self.entries.get(*at)?.previous);
+            let earlier = earlier.find(|at| *at < start).and_then(|at| self.entries.get(at));
+            earlier.map_or_else(|| entry.stored.clone(), Entry::to_row)
+        };
+        latest.map(|(entry, _)| (entry, before(entry))).collect()
+    }
+
+    pub(super) fn first_stamp(&self) -> u64 {
+        self.entries.first().map_or(0, |entry| entry.stamp)
     }
 
     pub(super) fn last_stamp(&self) -> u64 {

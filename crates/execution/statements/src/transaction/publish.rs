@@ -18,13 +18,14 @@ use crate::load::unpublished;
 use crate::{Request, Statements, error_of};
 
 /// The size at which the buffered rows of private copies move to their shards.
-pub(crate) const SPILL_SIZE: Size = Size { steps: 10_000, bytes: 2 << 20 };
+pub(crate) const STORE_SIZE: Size = Size { steps: 10_000, bytes: 2 << 20 };
 
 const CONFLICT: &str = "a concurrent change to a table, or the expiry of an uncommitted one";
 
 impl Transaction {
-    /// Makes room for the next statement, so that private copies can take any number of rows.
-    pub(crate) async fn spill(&self) -> Result<()> {
+    /// Stores the buffered rows of private copies if they are many. Unlike a spill, this writes them
+    /// only once.
+    pub(crate) async fn store_copies(&self) -> Result<()> {
         let Some(names) = self.names() else { return Ok(()) };
         let mut copies = Vec::new();
         let mut size = Size::default();
@@ -37,7 +38,7 @@ impl Transaction {
                 copies.push(log.table.id);
             }
         }
-        if size.steps >= SPILL_SIZE.steps || size.bytes >= SPILL_SIZE.bytes {
+        if size.reaches(STORE_SIZE) {
             for copy in copies {
                 self.store(copy).await?;
             }
@@ -48,7 +49,7 @@ impl Transaction {
     /// Moves the buffered rows of a private copy to its shards.
     pub(crate) async fn store(&self, copy: TableId) -> Result<()> {
         let stamp = self.buffer.lock().logs.get(&copy).map(Log::last_stamp);
-        let Some(stamp) = stamp else { return Ok(()) };
+        let Some(stamp) = stamp.or_else(|| self.locks.last_spilled(copy)) else { return Ok(()) };
         let earlier = self.definitions.lock().copies.get(&copy).copied().unwrap_or_default();
         // The rows may be both stored and buffered after a failure, so no savepoint survives one.
         self.note_stored(copy, u64::MAX);
@@ -74,11 +75,8 @@ impl Transaction {
         for copy in copies {
             self.discard(copy);
         }
-        let buffer = &mut *self.buffer.lock();
         for replaced in view.names.all().filter_map(|name| view.names.replaced(name)) {
-            if let Some(mut log) = buffer.logs.remove(&replaced) {
-                log.truncate(0, &mut buffer.overlay);
-            }
+            self.discard(replaced);
         }
         Ok(())
     }
@@ -87,24 +85,19 @@ impl Transaction {
     /// commit in between, changing a row that was read while it still uses what is about to be removed.
     fn check_isolation(&self, view: &View) -> Result<()> {
         let replaced = view.names.all().find(|name| view.names.replaced(name).is_some());
-        let is_load = replaced.is_some_and(|name| view.names.is_load(name));
         let removal = match replaced {
-            Some(name) if is_load => format!("makes a large load into \"{name}\""),
             Some(name) => format!("replaces or drops \"{name}\""),
             None if view.dropped_columns.is_empty() => return Ok(()),
             None => "drops a column".to_owned(),
         };
-        let buffer = self.buffer.lock();
-        let has_read = buffer.overlay.snapshot().is_some_and(|snapshot| snapshot.is_used());
-        if !(self.has_snapshot() && (has_read || buffer.size().steps > 0)) {
+        let has_read = self.snapshot().is_some_and(|snapshot| snapshot.is_used());
+        if !(self.has_snapshot() && (has_read || !self.written_tables().is_empty())) {
             return Ok(());
         }
         let what = format!(
             "reading or writing rows above READ COMMITTED in a transaction that also {removal}"
         );
-        let hint = if is_load {
-            "Load the table in a transaction of its own."
-        } else if replaced.is_none() {
+        let hint = if replaced.is_none() {
             "Make that change in a transaction of its own."
         } else {
             "Make that change in a transaction of its own, or empty a table with DELETE."
@@ -120,10 +113,11 @@ impl Transaction {
         let Some(target) = target else { return Ok(()) };
         let buffer = self.buffer.lock();
         let source = buffer.logs.values().find(|log| log.has_deleted() && log.has_run_delete());
+        let spilled = buffer.spilled.values().find(|it| it.has_deleted && it.has_run_delete);
+        let source = source.map(|log| &log.table.name).or(spilled.map(|it| &it.name));
         let Some(source) = source else { return Ok(()) };
         let what = format!(
-            "deleting from \"{}\" in a transaction that also replaces the rows of \"{target}\"",
-            source.table.name
+            "deleting from \"{source}\" in a transaction that also replaces the rows of \"{target}\""
         );
         let hint = "Delete in a later transaction, or use DELETE instead of TRUNCATE or DROP.";
         Err(Error::unsupported(what).with_hint(hint))
@@ -177,7 +171,7 @@ impl Statements {
             done.push("the new tables".to_owned());
         }
         transaction.commit_steps(steps, false).await?;
-        if transaction.size().steps > 0 {
+        if !transaction.written_tables().is_empty() {
             done.push("the writes to existing tables".to_owned());
         }
         if publish(&tables, &names).await? {

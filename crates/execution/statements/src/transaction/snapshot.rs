@@ -15,15 +15,31 @@ use super::Transaction;
 use crate::errors::definite;
 
 impl Transaction {
-    /// Takes the snapshot, unless the transaction has it or needs none. A query needs this first.
+    /// Takes the snapshot unless the transaction has it or needs none, and lays the present spills
+    /// over it. A query needs this first.
     ///
     /// # Errors
     /// 40001 if a shard is unavailable.
     pub async fn take_snapshot(&self) -> Result<()> {
-        if self.isolation.has_snapshot() && self.snapshot().is_none() {
-            let taking = TransactionSnapshot::take(&self.node, self.is_serializable());
-            self.set_snapshot(Box::pin(taking).await.map_err(definite)?);
+        if !self.isolation.has_snapshot() {
+            return Ok(());
         }
+        if self.snapshot().is_none() {
+            let taking = TransactionSnapshot::take(&self.node, self.is_serializable());
+            self.set_snapshot(Some(Box::pin(taking).await.map_err(definite)?));
+        }
+        let spills = {
+            let buffer = self.buffer.lock();
+            Some(Arc::clone(buffer.overlay.spills())).filter(|it| *it != buffer.snapshot_spills)
+        };
+        let Some((mut snapshot, spills)) = self.snapshot().zip(spills) else { return Ok(()) };
+        if !spills.is_empty() {
+            let layered = Box::pin(snapshot.with_spills(Arc::clone(&spills))).await;
+            snapshot = Arc::new(layered.map_err(definite)?);
+        }
+        let mut buffer = self.buffer.lock();
+        buffer.overlay.set_snapshot(Some(snapshot));
+        buffer.snapshot_spills = spills;
         Ok(())
     }
 
@@ -44,7 +60,7 @@ impl Transaction {
             return Err(Error::new(SqlState::UNDEFINED_OBJECT, message)
                 .with_hint("The transaction that has exported it must still be open."));
         };
-        self.set_snapshot(snapshot);
+        self.set_snapshot(Some(snapshot));
         Ok(())
     }
 
@@ -54,22 +70,22 @@ impl Transaction {
     }
 
     pub(super) fn snapshot(&self) -> Option<Arc<TransactionSnapshot>> {
-        self.buffer.lock().overlay.snapshot().cloned()
+        self.buffer.lock().snapshot.clone()
     }
 
     /// Lets the next statement take a snapshot that has the transaction's own change to a table.
     /// Returns `false` if the transaction already depends on the present one.
     pub(crate) fn release_snapshot(&self) -> bool {
         let Some(snapshot) = self.snapshot() else { return true };
-        let written = Vec::from_iter(self.buffer.lock().logs.keys().copied());
+        let written = self.written_tables();
         if snapshot.is_used() || !written.into_iter().all(|table| self.is_private(table)) {
             return false;
         }
-        self.buffer.lock().overlay.set_snapshot(None);
+        self.set_snapshot(None);
         true
     }
 
-    /// Reads committed rows with the permissions of a node handle, from the snapshot if there is one.
+    /// Reads committed or spilled rows with the permissions of a node handle, from the snapshot if there is one.
     pub(crate) async fn committed(
         &self,
         node: &Node,
@@ -79,10 +95,12 @@ impl Transaction {
         let revision = || self.node.catalog().schema_of(table.id).map(|schema| schema.revision);
         let mut snapshot = None;
         if self.has_snapshot() {
+            self.take_snapshot().await.map_err(|error| violation(&error, &[]))?;
             let overlay = self.overlay();
             let checked = overlay.checked_snapshot_of(table, revision());
             snapshot = checked.map_err(|error| violation(&error, &[]))?.cloned();
         }
+        let node = &self.with_spills(node);
         match (snapshot, keys) {
             (_, []) => Ok(Vec::new()),
             (Some(it), keys) => Box::pin(it.get(node, table, keys, TRANSACTION_BYTES_MAX)).await,
@@ -91,8 +109,16 @@ impl Transaction {
         }
     }
 
-    fn set_snapshot(&self, snapshot: TransactionSnapshot) {
-        self.buffer.lock().overlay.set_snapshot(Some(Arc::new(snapshot)));
+    /// Returns a handle like `node` that sees the present spills.
+    pub(super) fn with_spills(&self, node: &Node) -> Node {
+        node.scans().with_spills(self.buffer.lock().overlay.spills())
+    }
+
+    fn set_snapshot(&self, snapshot: Option<TransactionSnapshot>) {
+        let buffer = &mut *self.buffer.lock();
+        buffer.snapshot = snapshot.map(Arc::new);
+        buffer.snapshot_spills = Arc::default();
+        buffer.overlay.set_snapshot(buffer.snapshot.clone());
     }
 
     fn is_serializable(&self) -> bool {

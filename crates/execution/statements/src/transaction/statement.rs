@@ -57,6 +57,7 @@ impl Transaction {
         let overlay = self.buffer.lock().overlay.clone();
         let keeps = |of, key: &Bytes| match &result {
             Ok(()) => of != table.id || keeps_all || overlay.get(of, key).is_some(),
+            Err(RequestError::TransactionTooLarge { .. }) => false,
             Err(_) => of == table.id,
         };
         self.locks.release_from(trial.options.stamp, keeps).done().await;
@@ -65,8 +66,9 @@ impl Transaction {
 
     fn check_revision(&self, table: &Table, revision: Option<u64>) -> Result<()> {
         let buffer = self.buffer.lock();
-        let first = buffer.logs.get(&table.id).and_then(|log| log.edits().next());
-        if first.is_none_or(|edit| edit.action.revision == revision) {
+        let spilled = buffer.spilled.get(&table.id).map(|spilled| spilled.revision);
+        let first = spilled.or_else(|| buffer.logs.get(&table.id).map(Log::revision));
+        if first.is_none_or(|first| first == revision) {
             return Ok(());
         }
         let message = format!("table \"{}\" was altered during the transaction", table.name);
@@ -119,7 +121,7 @@ impl Transaction {
             return Ok(());
         }
         let keys = Vec::from_iter(rows.iter().flatten().map(|row| row.key.clone()));
-        let node = self.node.asked_by(Identity::Internal);
+        let node = self.with_spills(&self.node.asked_by(Identity::Internal));
         let present = node.scans().get_latest(table, &keys, TRANSACTION_BYTES_MAX).await;
         if present.map_err(failed_read)?.iter().all(Option::is_some) {
             return Ok(());
@@ -190,8 +192,8 @@ impl Transaction {
         table: &Arc<Table>,
         values: &[UniqueValue],
     ) -> Result<Vec<Option<Row>>> {
-        let mut rows =
-            self.node.transactions().holders(table, values).await.map_err(failed_read)?;
+        let transactions = self.node.transactions().holding(&self.locks, false);
+        let mut rows = transactions.holders(table, values).await.map_err(failed_read)?;
         let overlay = self.overlay();
         for holder in &mut rows {
             holder.take_if(|row| overlay.get(table.id, &row.key).is_some());

@@ -6,7 +6,7 @@ use breccia_types::RequestError;
 use futures::FutureExt;
 
 use super::Execution;
-use super::edits::{EditList, too_large};
+use super::edits::EditList;
 use crate::errors::definite;
 use crate::transaction::{Transaction, outgrown};
 
@@ -19,7 +19,10 @@ impl Execution<'_> {
         transaction: &Transaction,
         had_duplicate: &mut bool,
     ) -> Result<Option<Outcome>> {
-        let edits = std::mem::take(&mut list.edits);
+        let mut edits = std::mem::take(&mut list.edits);
+        if let Some(chunk) = self.chunk {
+            edits = self.screen_edits(chunk, edits, transaction).boxed().await?;
+        }
         if edits.is_empty() {
             self.statements.check_may_write(&self.write.table.name)?;
         }
@@ -40,7 +43,6 @@ impl Execution<'_> {
                 *had_duplicate = true;
                 return Ok(None);
             }
-            Err(RequestError::TransactionTooLarge { .. }) if is_alone => too_large(self.write),
             Err(RequestError::TransactionTooLarge { .. }) => outgrown(),
             Err(error) => definite(error),
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use breccia_postgres_dialect::Analyzed;
 use breccia_postgres_dialect::write::Drawn;
 use breccia_postgres_values::Result;
-use futures::TryStreamExt;
+use futures::stream::{self, StreamExt, TryStreamExt};
 
 use super::Execution;
 use super::results::check_result;
@@ -29,6 +29,14 @@ impl<'a> Execution<'a> {
             execution.drawn.add(draw, rows);
         }
         Ok(execution)
+    }
+
+    /// Like [`Execution::rows`], for the query whose rows the statement writes.
+    pub(super) async fn matches(&self, query: &Arc<Analyzed>) -> Result<Batches<'a>> {
+        match self.chunk {
+            Some(chunk) => Ok(stream::iter([Ok(chunk.rows.clone())]).boxed()),
+            None => self.rows(query).await,
+        }
     }
 
     pub(super) async fn rows(&self, query: &Arc<Analyzed>) -> Result<Batches<'a>> {

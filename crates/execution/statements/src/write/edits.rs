@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use breccia_node::TableStep;
 use breccia_postgres_dialect::write::{Operation, Write};
-use breccia_postgres_values::{Error, Result, SqlState, Value};
+use breccia_postgres_values::{Error, Result, Value};
 use breccia_resources::memory::{REQUEST_COPIES, Reservation};
 use breccia_shard::edits::Programs;
 use breccia_types::Table;
@@ -17,6 +17,7 @@ use super::results::{RowDecoder, check_result};
 use super::{Execution, revision};
 use crate::queries::row_bytes;
 use crate::request::grow;
+use crate::transaction::outgrown;
 
 /// What all executions of a plan share.
 pub(super) struct Prepared {
@@ -80,7 +81,7 @@ impl EditList {
         if self.edits.len() + count > TRANSACTION_COMMANDS_MAX
             || self.edit_bytes > TRANSACTION_BYTES_MAX
         {
-            return Err(too_large(write));
+            return Err(outgrown());
         }
         if self.edits.is_empty() {
             self.edits = edits;
@@ -118,21 +119,5 @@ impl EditList {
     pub(super) fn take_steps(&mut self, table: &Arc<Table>) -> Vec<TableStep> {
         let step = |edit| TableStep { table: Arc::clone(table), step: Step::Edit(edit) };
         std::mem::take(&mut self.edits).into_iter().map(step).collect()
-    }
-}
-
-pub(super) fn too_large(write: &Write) -> Error {
-    let message = format!(
-        "the statement exceeds a transaction's limits of {TRANSACTION_COMMANDS_MAX} rows and {} \
-         MiB; larger changes need the non-atomic mode",
-        TRANSACTION_BYTES_MAX >> 20
-    );
-    let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(
-        "Change fewer rows at once, run `set breccia.non_atomic = on`, or pass --non-atomic to \
-         `breccia sql`.",
-    );
-    match write.needs_transaction {
-        Some(feature) => error.with_detail(format!("That mode does not support {feature}.")),
-        None => error,
     }
 }

@@ -11,10 +11,11 @@ use breccia_types::limits::TRANSACTION_BYTES_MAX;
 use bytes::Bytes;
 
 use super::Execution;
-use super::edits::{EditList, too_large};
+use super::edits::EditList;
 use super::results::RowDecoder;
 use crate::errors::definite;
 use crate::rows::draw;
+use crate::transaction::outgrown;
 
 /// A row that the statement inserts, updates or deletes.
 pub(super) struct Match {
@@ -178,7 +179,7 @@ impl Execution<'_> {
             None => node.scans().get_latest(&self.table, keys, TRANSACTION_BYTES_MAX).await,
         };
         let mut rows = found.map_err(|error| match error {
-            RequestError::InvalidArgument { argument: "keys", .. } => too_large(self.write),
+            RequestError::InvalidArgument { argument: "keys", .. } => outgrown(),
             error => definite(error),
         })?;
         if let Some(transaction) = self.request.transaction {

@@ -11,15 +11,20 @@ use breccia_shard::edits::encode_arguments;
 use breccia_shard::typed::RowCodec;
 use breccia_types::edit::{Action, Edit, IfAbsent, IfPresent};
 use breccia_types::kv::Row;
+use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use bytes::Bytes;
-use futures::{FutureExt, TryStreamExt};
+use futures::FutureExt;
+use futures::stream::{self, StreamExt, TryStreamExt};
 
 use super::edits::EditList;
 use super::guarded::{Guarded, Match};
 use super::{Execution, allows_short_path};
 use crate::errors::definite;
 use crate::load::Batches;
+use crate::queries::row_bytes;
+use crate::request::grow;
 use crate::rows::draw;
+use crate::transaction::outgrown;
 
 /// The number of keys that the general form reads at a time.
 pub(super) const BATCH_ROWS: usize = 1_024;
@@ -100,6 +105,10 @@ impl Execution<'_> {
     ) -> Result<Verdict> {
         let mut verdict = Verdict::Short;
         let mut batches = self.inputs(insert).await?;
+        let columns = 0..insert.layout.schema.columns.len();
+        if self.chunk.is_none() && columns.into_iter().any(|it| insert.identities_needed(it) > 0) {
+            batches = self.unless_large(insert, batches).await?;
+        }
         while let Some(inputs) = batches.try_next().await? {
             match self.propose(insert, inputs, blank.clone(), list).await? {
                 Verdict::Short => {}
@@ -110,11 +119,33 @@ impl Execution<'_> {
         Ok(verdict)
     }
 
+    /// Reads all inputs, and fails if they are too many to be planned at once. The identities that
+    /// such an attempt has drawn would be lost.
+    async fn unless_large<'b>(
+        &self,
+        insert: &Insert,
+        mut batches: Batches<'b>,
+    ) -> Result<Batches<'b>> {
+        let steps_per_row = 1 + 2 * insert.layout.schema.enforced_uniques().count();
+        let memory = self.request.account.reservation();
+        let mut all = Vec::new();
+        let mut steps = 0;
+        while let Some(batch) = batches.try_next().await? {
+            steps += steps_per_row * batch.len();
+            grow(&memory, batch.iter().map(|row| row_bytes(row)).sum()).await?;
+            if steps > TRANSACTION_COMMANDS_MAX || memory.bytes() > TRANSACTION_BYTES_MAX / 2 {
+                return Err(outgrown());
+            }
+            all.push(Ok(batch));
+        }
+        Ok(stream::iter(all).boxed())
+    }
+
     pub(super) async fn inputs(&self, insert: &Arc<Insert>) -> Result<Batches<'_>> {
         let query = insert.query.as_ref().ok_or_else(|| Error::internal("there is no query"))?;
         let checked = Arc::clone(insert);
         self.compute(move |parameters, scope| checked.check_constants(parameters, scope)).await?;
-        self.rows(query).await
+        self.matches(query).await
     }
 
     pub(super) async fn identities(&self, insert: &Insert, inputs: usize) -> Result<Identities> {
@@ -132,15 +163,26 @@ impl Execution<'_> {
         let mut identities = self.identities(insert, inputs.len()).await?;
         let insert = Arc::clone(insert);
         let proposing = self.bind(move |parameters, scope| {
-            let rows = insert.propose(&inputs, &mut identities, parameters, scope)?;
+            let mut rows = Vec::new();
+            let mut bytes = 0;
+            for input in inputs.chunks(1) {
+                // Defaults can make the rows far wider than their inputs.
+                if bytes > TRANSACTION_BYTES_MAX {
+                    return Err(outgrown());
+                }
+                let mut more = insert.propose(input, &mut identities, parameters, scope)?;
+                bytes += more.iter().map(|row| row_bytes(row)).sum::<usize>();
+                rows.append(&mut more);
+            }
             Ok(Proposal::new(&insert, rows, &blank, parameters, scope))
         });
         let Proposal { edits, verdict } = proposing.await?;
         list.add(self.write, edits).await?;
         Ok(match verdict {
-            Verdict::Rejected(error) => Verdict::Rejected(
-                error.with_context(format!("INSERT, row {}", list.edits.len() + 1)),
-            ),
+            Verdict::Rejected(error) => {
+                let row = self.chunk.map_or(0, |chunk| chunk.earlier_rows) + list.edits.len() + 1;
+                Verdict::Rejected(error.with_context(format!("INSERT, row {row}")))
+            }
             verdict => verdict,
         })
     }
@@ -278,12 +320,14 @@ pub(super) fn conflict_error(
 ) -> Option<Error> {
     match insert.conflict {
         Conflict::Fail if exists || is_repeated => Some(duplicate_key(insert, edit)),
-        Conflict::Update(_) if is_repeated => {
-            let message = "ON CONFLICT DO UPDATE cannot change the same row twice";
-            Some(Error::new(SqlState::CARDINALITY_VIOLATION, message))
-        }
+        Conflict::Update(_) if is_repeated => Some(changed_twice()),
         _ => None,
     }
+}
+
+pub(super) fn changed_twice() -> Error {
+    let message = "ON CONFLICT DO UPDATE cannot change the same row twice";
+    Error::new(SqlState::CARDINALITY_VIOLATION, message)
 }
 
 pub(super) fn duplicate_key(insert: &Insert, edit: &Edit) -> Error {

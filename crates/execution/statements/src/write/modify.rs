@@ -29,12 +29,7 @@ struct Bound {
 
 impl Execution<'_> {
     pub(super) async fn plan_modify(&self, modify: &Arc<Modify>) -> Result<EditList> {
-        let mut bound = None;
-        if modify.short_path.is_some() && allows_short_path(self.write, self.request) {
-            let modify = Arc::clone(modify);
-            bound = self.bind(move |values, scope| Ok(Bound::new(&modify, values, scope))).await?;
-        }
-        let Some(Bound { arguments, key }) = bound else {
+        let Some(Bound { arguments, key }) = self.bind_short_path(modify).await? else {
             return self.guard_matches(modify).boxed().await;
         };
         let effect = if modify.layout.is_some() { IfPresent::Update } else { IfPresent::Delete };
@@ -51,10 +46,31 @@ impl Execution<'_> {
         Ok(list)
     }
 
+    /// Returns the query that finds the statement's rows, unless it names their key.
+    pub(super) async fn query_of<'m>(
+        &self,
+        modify: &'m Arc<Modify>,
+    ) -> Result<Option<&'m Arc<Analyzed>>> {
+        let bound = self.bind_short_path(modify).await?;
+        Ok(match bound.and(modify.short_path.as_ref()).map(|it| &it.keys) {
+            Some(Keys::Given(_)) => None,
+            Some(Keys::Query(query)) => Some(query),
+            None => Some(&modify.query),
+        })
+    }
+
+    async fn bind_short_path(&self, modify: &Arc<Modify>) -> Result<Option<Bound>> {
+        if modify.short_path.is_none() || !allows_short_path(self.write, self.request) {
+            return Ok(None);
+        }
+        let modify = Arc::clone(modify);
+        self.bind(move |values, scope| Ok(Bound::new(&modify, values, scope))).await
+    }
+
     async fn edit_matches(&self, query: &Arc<Analyzed>, action: Arc<Action>) -> Result<EditList> {
         let mut list = self.empty_list();
         let mut seen = HashSet::new();
-        let mut batches = self.rows(query).await?;
+        let mut batches = self.matches(query).await?;
         while let Some(rows) = batches.try_next().await? {
             let mut edits = Vec::with_capacity(rows.len());
             for row in rows {
@@ -77,7 +93,7 @@ impl Execution<'_> {
             || self.write.table.schema.as_ref().is_some_and(|it| !it.rewrites().is_empty());
         let mut guarded = Guarded::start(self).await?;
         let mut seen = HashSet::new();
-        let mut batches = self.rows(&modify.query).await?;
+        let mut batches = self.matches(&modify.query).await?;
         while let Some(rows) = batches.try_next().await? {
             let mut matches = Vec::with_capacity(rows.len());
             for row in rows {
@@ -91,6 +107,9 @@ impl Execution<'_> {
             }
             if needs_stored_rows {
                 self.substitute_stored(&mut matches).await?;
+            }
+            if let Some(chunk) = self.chunk {
+                matches = self.screen_matches(chunk, matches).await?;
             }
             guarded.add(matches).await?;
         }

@@ -17,7 +17,7 @@ use crate::errors::definite;
 use crate::queries::row_bytes;
 
 /// The memory of the values that one statement returns.
-const RESULT_BYTES_MAX: usize = 96 << 20;
+pub const RESULT_BYTES_MAX: usize = 96 << 20;
 /// The size of the reported rows that are decoded before other tasks get the thread.
 const YIELD_BYTES: usize = 64 << 10;
 
@@ -75,12 +75,20 @@ impl Execution<'_> {
     /// Builds the result of a commit. `computed` is `None` if an earlier call has made the commit.
     pub(super) async fn outcome(
         &self,
-        Edited { changed, .. }: Edited,
+        edited: Edited,
         computed: Option<Vec<Vec<Value>>>,
     ) -> Result<Outcome> {
-        let count = changed.len() as u64;
+        let summarized = edited.summarized_count();
+        let count = summarized.unwrap_or(edited.changed.len() as u64);
+        let result = match summarized {
+            None => self.result(edited.changed, computed).await,
+            Some(1..) if self.write.returning.is_some() => {
+                Err(Error::unsupported("repeating the result of a large statement"))
+            }
+            Some(_) => Ok(Outcome::Done(Written { count, rows: Vec::new() })),
+        };
         // Any other SQLSTATE would say that nothing has changed.
-        self.result(changed, computed).await.map_err(|error| {
+        result.map_err(|error| {
             let tag = self.write.tag(count);
             let message = format!("{tag} has committed, but its rows cannot be returned: {error}");
             Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)

@@ -28,7 +28,7 @@ async fn begin(client: &Client, lines: &str) -> Client {
     block
 }
 
-async fn copy(client: &Client, sql: &str, data: String) -> Result<u64, SqlState> {
+pub(crate) async fn copy(client: &Client, sql: &str, data: String) -> Result<u64, SqlState> {
     let Some(Statement::Command { command: Command::CopyFrom(copy), .. }) =
         parse(sql).unwrap().pop()
     else {
@@ -314,15 +314,14 @@ async fn a_table_is_not_replaced_where_a_validation_would_not_hold() {
 }
 
 #[tokio::test]
-async fn the_rejection_of_a_snapshot_beside_a_large_load_names_the_load() {
+async fn a_large_load_commits_beside_a_snapshot() {
     let client = client().await;
     script(&client, "create table big (n int, s text default repeat('x', 500000))").await;
     let block = client.begin(Isolation::RepeatableRead);
     script(&block, "select n from t where id = 1").await;
     assert_eq!(copy(&block, "copy big (n) from stdin", "1\n".repeat(34)).await, Ok(34));
-    let message = block.run("commit").await.unwrap_err().to_string();
-    assert!(message.contains("also makes a large load into \"big\""), "{message}");
-    script(&client, "select count(*) from big => 0").await;
+    script(&block, "select count(*) from big => 34\ncommit").await;
+    script(&client, "select count(*) from big => 34").await;
 }
 
 #[tokio::test]

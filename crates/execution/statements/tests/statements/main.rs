@@ -12,6 +12,7 @@ mod extensions;
 mod interactions;
 mod isolation;
 mod joins;
+mod large;
 mod locks;
 mod overlay;
 mod own;

@@ -194,22 +194,3 @@ async fn generated_keys_follow_a_written_row_until_it_is_hot() {
     assert_eq!(client.answer("select n from t where id = 1").await, "130");
     assert_eq!(client.answer("select count(*) from history").await, "30");
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_statement_that_outgrows_a_transaction_fails_and_leaves_no_rows() {
-    let client = Client::new(&node().await);
-    client.run("create table wide (body text)").await.unwrap();
-    let open = client.begin(ReadCommitted);
-    let transaction = open.transaction.as_ref().unwrap();
-    open.run("insert into wide values ('small')").await.unwrap();
-    let mark = transaction.mark();
-    let large = "insert into wide select repeat('x', 500000) from generate_series(1, 17)";
-    assert_eq!(open.answer(large).await, "INSERT 0 17");
-    assert_eq!(open.answer(large).await, "error 54000");
-    let reserved = || client.node.request_memory().usage().reserved_bytes;
-    assert!(reserved() > 8 << 20);
-    transaction.roll_back_to(mark).unwrap();
-    assert!(reserved() < 8 << 20);
-    open.run("commit").await.unwrap();
-    assert_eq!(client.answer("select body from wide").await, "small");
-}

@@ -237,7 +237,7 @@ async fn an_outdated_or_canceled_write_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_thousand_wide_rows_fit_a_statement_and_an_endless_series_fails_early() {
+async fn a_thousand_wide_rows_fit_a_statement() {
     let mut client = filled(SHORT).await;
     let columns = String::from_iter((0..20).map(|column| format!("c{column} int, ")));
     client.run(&format!("create table w ({columns} id serial primary key)")).await.unwrap();
@@ -248,13 +248,6 @@ async fn a_thousand_wide_rows_fit_a_statement_and_an_endless_series_fails_early(
     let returned = String::from_iter((0..1_000).map(|row| format!("{}|{}; ", row + 1, 20 * row)));
     let inserted = client.run(&format!("insert into w values ({rows}) returning id, c0")).await;
     assert_eq!(inserted.unwrap(), returned + "INSERT 0 1000");
-
-    let endless =
-        "insert into t select i, 0, repeat('x', 500000) from generate_series(9, 2e9::int) i";
-    let error = client.run(endless).await.unwrap_err();
-    assert_eq!(error.state().as_str(), "54000");
-    assert!(error.hint().unwrap().contains("--non-atomic"));
-    expect(&client, &[["select count(*) from t", "8"]]).await;
 }
 
 #[tokio::test]

@@ -19,6 +19,7 @@ use crate::requests::memory::reply_bytes;
 use crate::requests::pending::is_stale;
 use crate::requests::snapshots::pin::{IN_DOUBT, Pin, Wanted, WantedRows};
 use crate::requests::snapshots::wire::{Grant, Lease, LockTimeout, SnapshotRequest};
+use crate::requests::spills::OwnSpills;
 
 /// The time that a shard keeps for saying why it cannot be read.
 const REPLY_MARGIN: Duration = Duration::from_millis(50);
@@ -32,12 +33,13 @@ impl LocalReducer {
     ) -> Result<Part, LocalError> {
         let mut partial = Bytes::new();
         match request {
-            SnapshotRequest::Take(ranges, lock_timeout) => {
-                let wanted = Wanted { rows: WantedRows::Ranges(ranges), lock_timeout };
+            SnapshotRequest::Take(ranges, lock_timeout, own) => {
+                let wanted = Wanted { rows: WantedRows::Ranges(ranges), lock_timeout, own };
                 partial = self.take(shard, wanted, &work).await?;
             }
             SnapshotRequest::TakeAll(versioned, lock_timeout) => {
-                let wanted = Wanted { rows: WantedRows::All { versioned }, lock_timeout };
+                let rows = WantedRows::All { versioned };
+                let wanted = Wanted { rows, lock_timeout, own: OwnSpills::default() };
                 partial = self.take(shard, wanted, &work).await?;
             }
             SnapshotRequest::Validate(lease, validation) => {
@@ -47,9 +49,8 @@ impl LocalReducer {
             SnapshotRequest::Describe(token) => {
                 partial = self.exports.get(token).unwrap_or_default();
             }
-            SnapshotRequest::Share(leases) => {
-                let lease = self.leases.grant(shard, self.leases.get(shard, &leases)?)?;
-                partial = Grant { lease, validity: Validity::default() }.encode();
+            SnapshotRequest::Share(leases, own) => {
+                partial = self.share(shard, &leases, own).await?
             }
             SnapshotRequest::Advance(leases, until) => {
                 let pin = self.leases.get(shard, &leases)?;
@@ -64,9 +65,9 @@ impl LocalReducer {
                     (self.decode(reduction, request)?, self.leases.get(shard, &leases)?);
                 return self.read(reduction, pin.shard.clone(), Some(pin.read()), work).await;
             }
-            SnapshotRequest::Once { reduction, request, lock_timeout } => {
+            SnapshotRequest::Once { reduction, request, lock_timeout, own } => {
                 let reduction = self.decode(reduction, request)?;
-                let pin = self.pin_alone(shard, lock_timeout, &work).await?;
+                let pin = self.pin_alone(shard, lock_timeout, own, &work).await?;
                 return self.read(reduction, pin.shard.clone(), Some(pin.read()), work).await;
             }
             SnapshotRequest::Select(leases, request) => {
@@ -88,6 +89,20 @@ impl LocalReducer {
         let (pin, validity) = self.pin(shard, wanted, work).await?;
         let lease = self.leases.grant(shard, Arc::new(pin))?;
         Ok(Grant { lease, validity }.encode())
+    }
+
+    async fn share(
+        &self,
+        shard: ShardId,
+        leases: &[Lease],
+        own: OwnSpills,
+    ) -> Result<Bytes, LocalError> {
+        let mut pin = self.leases.get(shard, leases)?;
+        if !own.is_empty() {
+            pin = Arc::new(pin.with_spills(&self.local, own).await?);
+        }
+        let lease = self.leases.grant(shard, pin)?;
+        Ok(Grant { lease, validity: Validity::default() }.encode())
     }
 
     async fn pin(
@@ -118,10 +133,11 @@ impl LocalReducer {
         &self,
         shard: ShardId,
         lock_timeout: LockTimeout,
+        own: OwnSpills,
         work: &Work,
     ) -> Result<Pin, LocalError> {
         let rows = WantedRows::Ranges(vec![(work.order.table.id, work.order.keys.clone())]);
-        let (pin, validity) = self.pin(shard, Wanted { rows, lock_timeout }, work).await?;
+        let (pin, validity) = self.pin(shard, Wanted { rows, lock_timeout, own }, work).await?;
         if !validity.is_snapshot(1, Duration::ZERO)
             && pin.advance(&self.local, validity.applied, work.consistency).await?.is_none()
         {
@@ -141,10 +157,11 @@ impl LocalReducer {
         let pin = self.leases.get(shard, leases)?;
         let rows = || async {
             let permit = self.local.read_limits.enter(&read.operation).await;
-            let (state, request) = (pin.read(), read.clone());
-            let reading = move || (kv::read(state.reader(), state.now(), &request), permit);
+            let held = Arc::clone(&pin);
+            let request = read.clone();
+            let reading = move || (held.read_rows(&request), permit);
             let (reply, permit) = spawn_blocking(reading).await.map_err(internal)?;
-            let reply = reply.map_err(|it| pin.shard.or_retry(pin.shard.on_read_error(&it)))?;
+            let reply = reply.map_err(|error| pin.shard.or_retry(error))?;
             permit.into_iter().for_each(|permit| permit.finish(reply_bytes(&reply)));
             pin.shard.data.check_table(read.table.id)?;
             Ok(reply)

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use breccia_router::{LocalError, Work};
 use breccia_shard::RowFormat;
 use breccia_shard::reduce::{AnyReduce, ReduceError, Rows, Stop};
-use breccia_store::{HeldSnapshot, Reader, TableReader};
+use breccia_store::TableReader;
 use breccia_types::reduce::Part;
 use breccia_types::{NodeClock, RequestError};
 
 use super::counters::ReduceCounters;
+use crate::requests::spills::HeldState;
 use crate::storage::local::LocalShard;
 
 /// Reads replicas for one request.
@@ -27,23 +28,24 @@ impl ShardReader {
         &self,
         reduction: &dyn AnyReduce,
         found: &LocalShard,
-        held: Option<Arc<dyn HeldSnapshot>>,
+        held: Option<HeldState>,
     ) -> Result<Part, LocalError> {
         let running = Arc::clone(&self.counters).begin();
         let Work { order, meter, .. } = &self.work;
         let shard = found.id();
         let engine = found.data.engine();
         let current;
-        let (state, now): (&dyn Reader, _) = match &held {
-            Some(held) => (held.reader(), held.now()),
+        let (state, now) = match &held {
+            Some(held) => (held.read(found), held.rows.now()),
             None => {
                 current = engine.snapshot();
                 // A write that finds its row expired leaves the row's index entries in place.
                 // At a time from before the snapshot, they could still be visible.
-                (current.as_ref(), self.clock.now())
+                (found.with_spills(current.as_ref(), current.as_ref(), &[]), self.clock.now())
             }
         };
-        let table = TableReader::new(state, order.table, now);
+        let state = state.map_err(|error| found.or_retry(error))?.only(order.table.id);
+        let table = TableReader::new(state.reader(), order.table, now);
         let rows = Rows::new(table, &order.keys, order.misfits, self.stop.clone(), meter);
         let mut rows = rows.with_form(self.form.clone());
         let partial = reduction.partial_bytes(&mut rows);

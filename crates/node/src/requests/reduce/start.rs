@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::base::context;
 use crate::handles::ReductionsHandle;
 use crate::requests::snapshots::Snapshots;
+use crate::requests::snapshots::rows::RowView;
 use crate::requests::snapshots::wire::{REDUCTION as SNAPSHOT, SnapshotRequest};
 
 impl ReductionsHandle {
@@ -41,7 +42,8 @@ impl ReductionsHandle {
         };
         if let Some(shard) = scope.shard.or(only) {
             let (request, lock_timeout) = (request.clone(), context::lock_timeout());
-            let once = SnapshotRequest::Once { reduction, request, lock_timeout }.encode();
+            let own = RowView::spills(self.node.view.as_deref());
+            let once = SnapshotRequest::Once { reduction, request, lock_timeout, own }.encode();
             let alone = Scope { shard: Some(shard), ..scope.clone() };
             match self.reduce_shards(table, (SNAPSHOT, once), &alone, meter).await {
                 Err(_) if scope.shard.is_none() && self.node.placement().has_ended(shard) => {}

@@ -9,6 +9,7 @@ use breccia_lookup::{
     execute,
 };
 use breccia_router::{Consistency, LocalError, ShardRead};
+use breccia_shard::transactions::spills::WithSpills;
 use breccia_types::ShardId;
 use breccia_types::validity::Validity;
 use bytes::Bytes;
@@ -157,8 +158,9 @@ impl LocalExecutor {
         let local = self.clone();
         self.blocking(move || {
             let state = pin.read();
-            let snapshot = Snapshot { shard: pin.shard.id(), state: state.reader(), earlier: None };
-            let selected = execute(&selections, &[snapshot], state.now(), true)?;
+            let rows = state.read(&pin.shard).or(Err(Refusal::Unsupported))?;
+            let snapshot = Snapshot { shard: pin.shard.id(), state: rows.reader(), earlier: None };
+            let selected = execute(&selections, &[snapshot], state.rows.now(), true)?;
             local.check(&selections, std::iter::once(&pin.shard)).map(|()| selected)
         })
         .await
@@ -178,11 +180,18 @@ impl LocalExecutor {
         let mut validity = leaders
             .map(|found| self.validity_of(found, |locks| pending.add(locks, selections)))
             .fold(Validity::default(), Validity::and);
+        let has_spills = || shards.clone().any(|found| found.data.locks().has_spills());
+        let had_spills = has_spills();
         let engines = Vec::from_iter(shards.clone().map(|found| found.data.engine()));
-        let states = Vec::from_iter(engines.iter().map(|it| it.brief_snapshot(may_wait)));
+        let stored = Vec::from_iter(engines.iter().map(|it| it.brief_snapshot(may_wait)));
+        let mut states = Vec::from_iter(stored.iter().map(|it| WithSpills::new(it.as_ref())));
+        if had_spills || has_spills() {
+            let layered = states.into_iter().map(WithSpills::and_committed);
+            states = layered.collect::<Result<_, _>>().or(Err(Refusal::Unsupported))?;
+        }
         let snapshots = replicas.iter().zip(&states).map(|((found, earlier), state)| Snapshot {
             shard: found.id(),
-            state: state.as_ref(),
+            state: state.reader(),
             earlier: *earlier,
         });
         // At a time from before the snapshots, the entries of expired rows could still be visible.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use breccia_lookup::{Matcher, Request, Selection};
 use breccia_router::LocalError;
 use breccia_shard::schema_rules::revision_in;
+use breccia_shard::transactions::spills::{Spill, Spills};
 use breccia_store::{HeldSnapshot, Pending, StoreError, Transaction, key, row};
 use breccia_types::kv::KvWrite;
 use breccia_types::table::{RowKind, TableRef, UNIQUE_ENTRIES_TABLE_ID};
@@ -31,6 +32,9 @@ struct Evidence {
     locked: BTreeSet<(TableId, Bytes)>,
     prepared: Vec<(TableId, Bytes, KvWrite)>,
     written: Writes,
+    /// The spills of the validated transaction, and those of others that may commit before it.
+    own_spills: Vec<Spill>,
+    other_spills: Vec<Spill>,
 }
 
 /// The value that a write gives its row.
@@ -91,7 +95,12 @@ impl Pin {
     fn evidence(&self, validation: &Validation) -> Option<Evidence> {
         let mut locked = BTreeSet::new();
         let mut prepared = Vec::new();
-        for part in self.shard.data.locks().read().parts() {
+        let locks = self.shard.data.locks().read();
+        let spills = locks.spills().iter().filter(|it| it.prepared_at().is_some());
+        let spills = spills.filter(|it| it.prepared_at() < Some(validation.until)).cloned();
+        let (own_spills, other_spills) =
+            spills.partition(|spill| spill.attempt() == Some(validation.attempt));
+        for part in locks.parts() {
             if part.attempt == validation.attempt {
                 // The prepare has already checked the unique values.
                 let rows = part.keys().filter(|(table, _)| *table != UNIQUE_ENTRIES_TABLE_ID);
@@ -101,18 +110,24 @@ impl Pin {
                 prepared.extend(writes.map(|(of, key, write)| (of, key.clone(), write.clone())));
             }
         }
-        Some(Evidence { locked, prepared, written: self.mark.as_ref()?.writes()? })
+        drop(locks);
+        let written = self.mark.as_ref()?.writes()?;
+        Some(Evidence { locked, prepared, written, own_spills, other_spills })
     }
 
     fn has_conflict(
         &self,
-        Evidence { locked, prepared, written }: &Evidence,
+        Evidence { locked, prepared, written, own_spills, other_spills }: &Evidence,
         reads: &ShardReads,
         requests: &[Request],
     ) -> Result<bool, StoreError> {
         let selections = requests.iter().flat_map(|request| request.selections.iter());
-        let mut dependencies = Dependencies::new(reads, selections.clone(), self.read());
+        let mut dependencies = Dependencies::new(reads, selections.clone(), self.read().rows);
         let mut tables = dependencies.tables();
+        if self.misses_spill(other_spills, &tables)? {
+            return Ok(true);
+        }
+        tables.extend(own_spills.iter().map(|spill| spill.table.id));
         tables.extend(locked.iter().map(|(table, _)| *table));
         let is_replaced = |table: &TableId| self.shard.data.check_table(*table).is_err();
         if tables.iter().any(|table| written.tables.contains(table) || is_replaced(table)) {
@@ -132,6 +147,11 @@ impl Pin {
             let Some(table) = key::table_of(raw).filter(|it| tables.contains(it)) else { continue };
             let Some(key) = self.key_of(table, raw) else { return Ok(true) };
             let row = (table, Bytes::from(key.into_owned()));
+            for spill in own_spills.iter().filter(|spill| spill.table.id == table) {
+                if spill.write_of(table, &row.1, &|raw| engine.get(raw))?.is_some() {
+                    return Ok(true);
+                }
+            }
             if locked.contains(&row) || dependencies.include(&row, NewValue::stored(pending)?)? {
                 return Ok(true);
             }
@@ -144,13 +164,29 @@ impl Pin {
         Ok(false)
     }
 
+    /// Whether one of these spills writes to one of these tables, but is not part of the snapshot.
+    /// The history has its rows only once they are drained.
+    fn misses_spill(
+        &self,
+        spills: &[Spill],
+        tables: &BTreeSet<TableId>,
+    ) -> Result<bool, StoreError> {
+        let mut spills =
+            spills.iter().filter(|spill| tables.iter().any(|it| spill.covers(*it))).peekable();
+        if spills.peek().is_none() {
+            return Ok(false);
+        }
+        let pinned = Spills::read(self.read().rows.reader())?;
+        Ok(spills.any(|spill| pinned.get(spill.id).is_none_or(|it| it.decided_at().is_none())))
+    }
+
     /// Whether one of these rows of the snapshot expires before `until`, which no history shows.
     fn has_expired<'r>(
         &self,
         rows: impl Iterator<Item = &'r (TableId, Bytes)>,
         until: Timestamp,
     ) -> Result<bool, StoreError> {
-        let snapshot = self.read();
+        let snapshot = self.read().rows;
         let mut stored = Transaction::new(snapshot.reader());
         stored.begin(snapshot.now());
         for (id, key) in rows {

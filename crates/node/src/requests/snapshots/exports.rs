@@ -14,6 +14,7 @@ use super::Snapshots;
 use super::transaction::{Tables, TransactionSnapshot, scope};
 use super::wire::{Grant, Lease, SnapshotRequest};
 use crate::node::Node;
+use crate::requests::spills::OwnSpills;
 
 /// The encoded leases and tables of the snapshots that this node's transactions have exported.
 #[derive(Default)]
@@ -72,7 +73,7 @@ impl TransactionSnapshot {
             return Ok(None);
         };
         let (leases, tables) = decode(found).map_err(RequestError::internal)?;
-        snapshots.share(leases).await.map_err(hide)?;
+        snapshots.share(leases, OwnSpills::default()).await.map_err(hide)?;
         Ok(Some(Self::new(snapshots, tables, is_serializable)))
     }
 }
@@ -89,9 +90,13 @@ impl Snapshots {
         Ok(reduced.partial.filter(|found| !found.is_empty()))
     }
 
-    /// Obtains new leases on the pins of these.
-    async fn share(&mut self, leases: Vec<Lease>) -> Result<(), RequestError> {
-        let request = SnapshotRequest::Share(leases.clone());
+    /// Obtains new leases on the states of these, with some spills laid over them.
+    pub(super) async fn share(
+        &mut self,
+        leases: Vec<Lease>,
+        own: OwnSpills,
+    ) -> Result<(), RequestError> {
+        let request = SnapshotRequest::Share(leases.clone(), own);
         let work = self.work(&self.node.inner.redis, &request, &scope(), &Arc::default());
         let reduced = self.reduce_pinned(&leases, &work, Gaps::Refuse).await?;
         self.keep(&Grant::decode_all(reduced.partial)?, &work);

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_router::{Consistency, LocalError};
-use breccia_shard::replay;
 use breccia_shard::transactions::LockTable;
+use breccia_shard::{kv, replay};
 use breccia_store::HeldSnapshot;
+use breccia_types::read::{KvRead, KvReadReply};
 use breccia_types::reduce::KeyRange;
 use breccia_types::validity::Validity;
 use breccia_types::{RequestError, TableId, Timestamp};
@@ -17,12 +18,15 @@ use tokio::time::{Instant, timeout};
 
 use super::wire::LockTimeout;
 use crate::requests::local::{LocalExecutor, malformed};
+use crate::requests::spills::{HeldState, OwnSpills};
 use crate::storage::history::Mark;
 use crate::storage::local::LocalShard;
 use crate::storage::tails::Tail;
 
 /// How often a reader that waits for a transaction checks that this replica is still the leader.
 const LEADERSHIP_POLL: Duration = Duration::from_millis(50);
+/// How long the holder of a pin may lag behind the rounds of a spill.
+const SPILLS_APPLIED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The reason why a shard cannot be read yet.
 pub(crate) const IN_DOUBT: &str = "it has rows of a transaction whose outcome is not known yet";
@@ -31,6 +35,8 @@ pub(crate) const IN_DOUBT: &str = "it has rows of a transaction whose outcome is
 pub(crate) struct Wanted {
     pub(crate) rows: WantedRows,
     pub(crate) lock_timeout: LockTimeout,
+    /// The spills of the reader's transaction.
+    pub(crate) own: OwnSpills,
 }
 
 pub(crate) enum WantedRows {
@@ -49,7 +55,8 @@ impl WantedRows {
                     && locks.has_writes_before(until, &[*table], keys)
             }),
             Self::All { .. } => {
-                locks.parts().any(|part| part.prepared_at < until && part.writes().next().is_some())
+                let mut parts = locks.parts().filter(|part| part.prepared_at < until);
+                parts.any(|it| it.writes().next().is_some() || it.spilled_tables().len() > 0)
             }
         }
     }
@@ -76,6 +83,8 @@ pub(crate) struct Pin {
     /// The term in which this replica was the leader, unless the read is stale.
     term: Option<u64>,
     state: Mutex<State>,
+    /// A later state that has the reader's spills, unless the pinned one has them.
+    spilled: Option<Arc<dyn HeldSnapshot>>,
 }
 
 #[derive(Clone)]
@@ -98,12 +107,38 @@ impl Pin {
         let mark = matches!(wanted.rows, WantedRows::All { .. }).then(|| shard.data.history.mark());
         let validity =
             local.validity_of(&shard, |locks| wanted.rows.are_pending(locks, Timestamp::MAX));
-        let tables = wanted.rows.tables();
-        let snapshot = shard.data.engine().held_snapshot(local.clock.now(), &tables);
-        let snapshot = snapshot.ok_or_else(|| malformed("the engine cannot hold snapshots"))?;
+        let snapshot = shard.hold(local.clock.now(), &wanted.rows.tables())?;
         let applied = shard.data.written_until();
         let state = Mutex::new(State { snapshot, tail, is_advanced: false });
-        Ok((Self { shard, wanted, mark, term, state }, Validity { applied, ..validity }))
+        Ok((
+            Self { shard, wanted, mark, term, state, spilled: None },
+            Validity { applied, ..validity },
+        ))
+    }
+
+    /// Returns a pin of the same state, whose reader also sees the spills that its transaction has
+    /// written since. A follower first has to apply them.
+    pub(crate) async fn with_spills(
+        &self,
+        local: &LocalExecutor,
+        own: OwnSpills,
+    ) -> Result<Self, LocalError> {
+        let shard = self.shard.clone();
+        let has_all = || {
+            let locks = shard.data.locks().read();
+            own.iter().all(|own| locks.spills().get(own.id).is_some_and(|it| it.round >= own.round))
+        };
+        let deadline = Instant::now() + SPILLS_APPLIED_WITHIN;
+        while !has_all() {
+            if Instant::now() > deadline || shard.data.is_sealed() {
+                return Err(shard.spill_lost().into());
+            }
+            let _ = timeout(LEADERSHIP_POLL, shard.data.tails.locks_changed.notified()).await;
+        }
+        let spilled = Some(shard.hold(local.clock.now(), &[])?);
+        let state = Mutex::new(State { snapshot: self.read().rows, tail: None, is_advanced: true });
+        let wanted = Wanted { rows: WantedRows::Ranges(Vec::new()), lock_timeout: None, own };
+        Ok(Self { shard, wanted, mark: None, term: None, state, spilled })
     }
 
     /// Whether a table of a transaction's pin is versioned.
@@ -112,10 +147,22 @@ impl Pin {
     }
 
     /// Returns the state, which no longer changes.
-    pub(crate) fn read(&self) -> Arc<dyn HeldSnapshot> {
+    pub(crate) fn read(&self) -> HeldState {
         let mut state = self.state.lock();
         state.tail = None;
-        Arc::clone(&state.snapshot)
+        HeldState {
+            rows: Arc::clone(&state.snapshot),
+            own: Arc::clone(&self.wanted.own),
+            spilled: Arc::clone(self.spilled.as_ref().unwrap_or(&state.snapshot)),
+        }
+    }
+
+    /// Answers a get or a scan. May block on the disk.
+    pub(crate) fn read_rows(&self, read: &KvRead) -> Result<KvReadReply, RequestError> {
+        let state = self.read();
+        let rows = state.read(&self.shard)?.only(read.table.id);
+        let reply = kv::read(rows.reader(), state.rows.now(), read);
+        reply.map_err(|error| self.shard.on_read_error(&error))
     }
 
     /// Gives the state exactly the commits before `until`, which must follow all that it has. A
@@ -158,7 +205,7 @@ impl LocalShard {
     /// ranges. Returns whether the term has lasted.
     pub(crate) async fn await_parts(
         &self,
-        Wanted { rows, lock_timeout }: &Wanted,
+        Wanted { rows, lock_timeout, .. }: &Wanted,
         until: Timestamp,
         term: Option<u64>,
     ) -> Result<bool, RequestError> {
@@ -180,6 +227,15 @@ impl LocalShard {
             }
             let _ = timeout(LEADERSHIP_POLL, changed).await;
         }
+    }
+
+    fn hold(
+        &self,
+        now: Timestamp,
+        tables: &[TableId],
+    ) -> Result<Arc<dyn HeldSnapshot>, LocalError> {
+        let snapshot = self.data.engine().held_snapshot(now, tables);
+        snapshot.ok_or_else(|| malformed("the engine cannot hold snapshots"))
     }
 
     fn is_led_in(&self, term: Option<u64>) -> bool {

@@ -24,6 +24,8 @@ use crate::handles::ScansHandle;
 use crate::node::Node;
 use crate::requests::local::{LocalExecutor, malformed, not_run};
 use crate::requests::memory::reply_bytes;
+use crate::requests::spills::OwnSpills;
+use crate::storage::row_locks::read_with_spills;
 use crate::storage::waits::read_claim;
 
 /// The service under which the router forwards a get whose reply begins with its [`Validity`].
@@ -37,6 +39,8 @@ pub(crate) enum RowView {
     Pinned { snapshots: Snapshots, table: Arc<Table>, placement: Arc<Placement> },
     /// From a snapshot of all tables. Only gets are supported.
     Transaction(Arc<Snapshots>),
+    /// From the present states, with the spills of a transaction.
+    Spills(OwnSpills),
 }
 
 #[derive(Default)]
@@ -118,6 +122,11 @@ impl ScansHandle {
 }
 
 impl RowView {
+    /// Returns the spills that a handle with this view sees.
+    pub(crate) fn spills(view: Option<&Self>) -> OwnSpills {
+        if let Some(Self::Spills(own)) = view { Arc::clone(own) } else { OwnSpills::default() }
+    }
+
     fn is_snapshot(&self, began: Instant) -> bool {
         let Self::Observed(observed) = self else { return true };
         let Observed { validity, shards, is_repeated } = &*observed.lock();
@@ -142,6 +151,10 @@ impl RowView {
             }
             Self::Pinned { .. } => return Err(lacks_rows()),
             Self::Transaction(snapshots) => snapshots.rows(shard, read).await?,
+            Self::Spills(own) => {
+                let read = read_with_spills(own, read);
+                node.inner.requests.router.read(shard, read, context::deadline()).await?
+            }
             Self::Observed(observed) => {
                 node.check_in_service(shard)?;
                 let (request, consistency) = (encode_read(read), node.consistency);

@@ -9,7 +9,7 @@ use breccia_lookup::{Refusal, Reply, Request};
 use breccia_ring::slot_of;
 use breccia_router::{Consistency, without_margin};
 use breccia_shard::unique::{ENTRIES, EntryId};
-use breccia_types::edit::UniqueValue;
+use breccia_types::edit::{Edited, UniqueValue};
 use breccia_types::kv::Row;
 use breccia_types::redis::Database;
 use breccia_types::reduce::{KeyRange, Scope};
@@ -26,6 +26,7 @@ use super::validation::SnapshotValidator;
 use super::wire::SnapshotRequest;
 use crate::base::context;
 use crate::node::Node;
+use crate::requests::spills::OwnSpills;
 use crate::transactions::{TableStep, Transactions};
 
 /// The id and the schema's revision of each table, by its name.
@@ -36,10 +37,10 @@ pub(super) type Tables = BTreeMap<String, (TableId, Option<u64>)>;
 pub struct TransactionSnapshot {
     pub(super) snapshots: Arc<Snapshots>,
     /// The tables from just before the snapshot was taken.
-    pub(super) tables: Tables,
-    has_read: AtomicBool,
+    pub(super) tables: Arc<Tables>,
+    has_read: Arc<AtomicBool>,
     /// `None` unless the transaction is serializable.
-    reads: Option<Mutex<ReadSet>>,
+    reads: Option<Arc<Mutex<ReadSet>>>,
     /// The registration under which other transactions can import the snapshot.
     pub(super) export: OnceLock<Export>,
 }
@@ -71,11 +72,31 @@ impl TransactionSnapshot {
     pub(super) fn new(snapshots: Snapshots, tables: Tables, is_serializable: bool) -> Self {
         Self {
             snapshots: Arc::new(snapshots),
-            tables,
-            has_read: AtomicBool::new(false),
-            reads: is_serializable.then(Mutex::default),
+            tables: Arc::new(tables),
+            has_read: Arc::default(),
+            reads: is_serializable.then(Arc::default),
             export: OnceLock::new(),
         }
+    }
+
+    /// Returns the same snapshot with the transaction's spills laid over it. Its reads count for this
+    /// one, which alone can be exported or validated.
+    ///
+    /// # Errors
+    /// [`RequestError::ShardUnavailable`] if a holder lacks the snapshot or the spills.
+    pub async fn with_spills(&self, own: OwnSpills) -> Result<Self, RequestError> {
+        let node = &self.snapshots.node;
+        let mut snapshots = Snapshots::empty(node);
+        self.snapshots.reads.send_replace(());
+        let sharing = snapshots.share(self.snapshots.leases.values().copied().collect(), own);
+        sharing.await.map_err(|error| node.access().reasons().of(error))?;
+        Ok(Self {
+            snapshots: Arc::new(snapshots),
+            tables: Arc::clone(&self.tables),
+            has_read: Arc::clone(&self.has_read),
+            reads: self.reads.clone(),
+            export: OnceLock::new(),
+        })
     }
 
     /// Whether a table had this name and this revision of its schema when the snapshot was taken.
@@ -160,7 +181,7 @@ impl TransactionSnapshot {
         node.multi_get_all(table, keys, bytes_max).await
     }
 
-    /// Commits steps, of which there must be some, unless another commit since the snapshot has
+    /// Commits steps or spills, of which there must be some, unless another commit since the snapshot has
     /// written one of their rows, or changed a result of a serializable transaction.
     ///
     /// # Errors
@@ -170,7 +191,7 @@ impl TransactionSnapshot {
         &self,
         transactions: Transactions<'_>,
         steps: Vec<TableStep>,
-    ) -> Result<(), RequestError> {
+    ) -> Result<Edited, RequestError> {
         let mut reads = self.reads.as_ref().map(|it| it.lock().shards.clone()).unwrap_or_default();
         for TableStep { table, step } in &steps {
             let Some(key) = step.key() else { continue };
@@ -182,7 +203,7 @@ impl TransactionSnapshot {
         reads.retain(|_, own| !own.is_empty());
         let snapshots = Arc::clone(&self.snapshots);
         let validator = SnapshotValidator { snapshots, reads };
-        transactions.edit_validated(steps, Arc::new(validator)).await.map(drop)
+        transactions.edit_validated(steps, Arc::new(validator)).await
     }
 
     fn add(&self, add: impl FnOnce(&mut ReadSet)) {

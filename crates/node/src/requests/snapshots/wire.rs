@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use breccia_shard::transactions::Attempt;
+use breccia_shard::transactions::spills::SpillRef;
 use breccia_types::reduce::{KeyRange, Order};
 use breccia_types::validity::Validity;
 use breccia_types::wire::{DecodeError, Reader, Writer};
@@ -10,6 +11,7 @@ use breccia_types::{NodeId, ReductionId, RequestError, ShardId, TableId, Timesta
 use bytes::Bytes;
 
 use super::reads::ShardReads;
+use crate::requests::spills::OwnSpills;
 
 /// The reduction whose request is a [`SnapshotRequest`].
 pub(crate) const REDUCTION: ReductionId = ReductionId::new(100);
@@ -30,7 +32,7 @@ pub(crate) struct Lease {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SnapshotRequest {
     /// Takes a snapshot for reading these ranges. A partial is a concatenation of [`Grant`]s.
-    Take(Vec<(TableId, KeyRange)>, LockTimeout),
+    Take(Vec<(TableId, KeyRange)>, LockTimeout, OwnSpills),
     /// Runs another reduction over snapshots.
     Read {
         leases: Vec<Lease>,
@@ -51,6 +53,7 @@ pub(crate) enum SnapshotRequest {
         reduction: ReductionId,
         request: Bytes,
         lock_timeout: LockTimeout,
+        own: OwnSpills,
     },
     /// Like `Take`, for a transaction, which may read any table. The list has the versioned ones.
     TakeAll(Vec<TableId>, LockTimeout),
@@ -58,8 +61,9 @@ pub(crate) enum SnapshotRequest {
     Validate(Lease, Validation),
     /// Asks a node about a snapshot that it has exported. The partial is empty if there is none.
     Describe(u64),
-    /// Grants further leases on the same pins. A partial is a concatenation of [`Grant`]s.
-    Share(Vec<Lease>),
+    /// Grants further leases on the same states, with some spills laid over them. A partial is a
+    /// concatenation of [`Grant`]s.
+    Share(Vec<Lease>, OwnSpills),
 }
 
 /// The part of a prepared transaction that one shard validates.
@@ -97,10 +101,11 @@ impl SnapshotRequest {
             to.put_many(leases, |to, lease| lease.put(to));
         };
         match self {
-            Self::Take(ranges, lock_timeout) => {
+            Self::Take(ranges, lock_timeout, own) => {
                 to.put_u8(0);
                 to.put_many(ranges, put_range);
                 to.put_option(*lock_timeout, Writer::put_duration);
+                SpillRef::put_all(&mut to, own);
             }
             Self::Read { leases, reduction, request } => {
                 put_leases(1, leases);
@@ -121,11 +126,12 @@ impl SnapshotRequest {
                 put_leases(7, leases);
                 to.put_bytes(read);
             }
-            Self::Once { reduction, request, lock_timeout } => {
+            Self::Once { reduction, request, lock_timeout, own } => {
                 to.put_u8(6);
                 to.put_varint(reduction.get().into());
                 to.put_bytes(request);
                 to.put_option(*lock_timeout, Writer::put_duration);
+                SpillRef::put_all(&mut to, own);
             }
             Self::TakeAll(tables, lock_timeout) => {
                 to.put_u8(8);
@@ -141,7 +147,10 @@ impl SnapshotRequest {
                 to.put_u8(10);
                 to.put_varint(*token);
             }
-            Self::Share(leases) => put_leases(11, leases),
+            Self::Share(leases, own) => {
+                put_leases(11, leases);
+                SpillRef::put_all(&mut to, own);
+            }
         }
         out.into()
     }
@@ -155,9 +164,11 @@ impl SnapshotRequest {
     fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut from = Reader::versioned(bytes, VERSION)?;
         let request = match from.take_u8()? {
-            0 => {
-                Self::Take(from.take_many(4, take_range)?, from.take_option(Reader::take_duration)?)
-            }
+            0 => Self::Take(
+                from.take_many(4, take_range)?,
+                from.take_option(Reader::take_duration)?,
+                SpillRef::take_all(&mut from)?.into(),
+            ),
             1 => Self::Read {
                 leases: from.take_many(3, Lease::take)?,
                 reduction: ReductionId::new(from.take_number()?),
@@ -174,6 +185,7 @@ impl SnapshotRequest {
                 reduction: ReductionId::new(from.take_number()?),
                 request: from.take_bytes()?,
                 lock_timeout: from.take_option(Reader::take_duration)?,
+                own: SpillRef::take_all(&mut from)?.into(),
             },
             7 => Self::Rows(from.take_many(3, Lease::take)?, from.take_bytes()?),
             8 => Self::TakeAll(
@@ -182,7 +194,9 @@ impl SnapshotRequest {
             ),
             9 => Self::Validate(Lease::take(&mut from)?, Validation::take(&mut from)?),
             10 => Self::Describe(from.take_varint()?),
-            11 => Self::Share(from.take_many(3, Lease::take)?),
+            11 => {
+                Self::Share(from.take_many(3, Lease::take)?, SpillRef::take_all(&mut from)?.into())
+            }
             tag => return Err(from.unknown("snapshot request", tag)),
         };
         from.finish()?;
@@ -288,24 +302,28 @@ mod tests {
     fn requests_keep_their_encoding() {
         let leases = || vec![Lease { shard: ShardId::new(5), node: NodeId::new(6), token: 7 }];
         let (reduction, nine) = (ReductionId::new(4), || Bytes::from_static(&[9]));
+        let own = OwnSpills::default;
         let lock_timeout = Some(Duration::from_micros(3));
         let range = (TableId::new(8), KeyRange { from: Some(nine()), ..KeyRange::default() });
         let read = SnapshotRequest::Read { leases: leases(), reduction, request: nine() };
         for (request, bytes) in [
-            (SnapshotRequest::Take(vec![range], None), &[2, 0, 1, 8, 0, 1, 1, 9, 0, 0][..]),
+            (
+                SnapshotRequest::Take(vec![range], None, own()),
+                &[2, 0, 1, 8, 0, 1, 1, 9, 0, 0, 0][..],
+            ),
             (read, &[2, 1, 1, 5, 6, 7, 4, 1, 9]),
             (SnapshotRequest::Renew(leases()), &[2, 2, 1, 5, 6, 7]),
             (SnapshotRequest::Release(leases()), &[2, 3, 1, 5, 6, 7]),
             (SnapshotRequest::Advance(leases(), Timestamp::from_micros(4)), &[2, 4, 1, 5, 6, 7, 8]),
             (SnapshotRequest::Select(leases(), nine()), &[2, 5, 1, 5, 6, 7, 1, 9]),
             (
-                SnapshotRequest::Once { reduction, request: nine(), lock_timeout },
-                &[2, 6, 4, 1, 9, 1, 3],
+                SnapshotRequest::Once { reduction, request: nine(), lock_timeout, own: own() },
+                &[2, 6, 4, 1, 9, 1, 3, 0],
             ),
             (SnapshotRequest::Rows(leases(), nine()), &[2, 7, 1, 5, 6, 7, 1, 9]),
             (SnapshotRequest::TakeAll(vec![TableId::new(4)], None), &[2, 8, 1, 4, 0]),
             (SnapshotRequest::Describe(4), &[2, 10, 4]),
-            (SnapshotRequest::Share(leases()), &[2, 11, 1, 5, 6, 7]),
+            (SnapshotRequest::Share(leases(), own()), &[2, 11, 1, 5, 6, 7, 0]),
         ] {
             assert_eq!(request.encode(), bytes);
             assert_eq!(SnapshotRequest::decode(request.encode()), Ok(request));

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 
 use breccia_shard::changes::record::{self, Recorded, Sequence};
 use breccia_store::{Bounds, Reader, ShardBatch, StoreError};
+use breccia_types::table::{RowKind, TableRef};
 use breccia_types::{TableId, Timestamp};
 
 /// The size of the changes that are applied at a time, in bytes.
@@ -20,7 +21,9 @@ pub(super) struct Selection {
     table: TableId,
     moment: Timestamp,
     next: Option<Sequence>,
-    /// The last late put of each raw key. All of these keys were locked at the moment.
+    /// Whether the table has merges.
+    is_monoid: bool,
+    /// The last late put of each raw key in such a table. All these keys were locked at the moment.
     late: HashMap<Vec<u8>, Sequence>,
     /// When the table was dropped or replaced, if that was by the moment.
     pub(super) ended_at: Option<Timestamp>,
@@ -31,9 +34,16 @@ pub(super) struct Selection {
 
 impl Selection {
     /// Starts with the changes that were applied at `from`.
-    pub(super) fn new(table: TableId, from: Timestamp, moment: Timestamp) -> Self {
-        let next = Some(Sequence::first_at(from));
-        Self { table, moment, next, late: HashMap::new(), ended_at: None, entangled_until: None }
+    pub(super) fn new(table: TableRef, from: Timestamp, moment: Timestamp) -> Self {
+        Self {
+            table: table.id,
+            moment,
+            next: Some(Sequence::first_at(from)),
+            is_monoid: table.kind == RowKind::Monoid,
+            late: HashMap::new(),
+            ended_at: None,
+            entangled_until: None,
+        }
     }
 
     pub(super) const fn is_complete(&self) -> bool {
@@ -56,7 +66,7 @@ impl Selection {
                 Recorded::Put { raw, stored } => {
                     bytes += raw.len() + stored.len();
                     batch.put(raw.to_vec(), stored.to_vec());
-                    if record.sequence.at > self.moment {
+                    if self.is_monoid && record.sequence.at > self.moment {
                         self.late.insert(raw.to_vec(), record.sequence);
                     }
                 }

@@ -9,6 +9,7 @@ use breccia_replication::ApplyError;
 use breccia_replication::raft::{MachineSource, ReplicaMachine, ReplicaStore};
 use breccia_shard::applied::{read_durable_position, read_position};
 use breccia_shard::machine::read_applied;
+use breccia_shard::transactions::is_drain;
 use breccia_shard::{Services, ShardMachine, builds, passes};
 use breccia_store::{Durability, Engine, RowMarks, ShardEngine, StoreError};
 use breccia_types::{Entry, Level, NodeClock, Outcome, ReplicaId, ShardId};
@@ -195,12 +196,11 @@ impl ReplicaMachine for LocalMachine {
         Ok(outcomes)
     }
 
-    /// A step of an index build or a page of a pass names two keys, but writes thousands.
+    /// A step of an index build, a page of a pass and a drain are short, but write thousands of rows.
     fn ends_batch(&self, entry: &Entry) -> bool {
-        entry
-            .commands
-            .iter()
-            .any(|command| [builds::SERVICE_ID, passes::SERVICE_ID].contains(&command.service))
+        entry.commands.iter().any(|command| {
+            [builds::SERVICE_ID, passes::SERVICE_ID].contains(&command.service) || is_drain(command)
+        })
     }
 
     fn store(&self) -> Arc<dyn ReplicaStore> {

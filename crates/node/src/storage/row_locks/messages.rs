@@ -1,6 +1,10 @@
 //! The messages about row locks, and their encoding. None of them is stored.
 
+use breccia_router::{Consistency, ShardRead};
+use breccia_shard::kv;
+use breccia_shard::transactions::spills::SpillRef;
 use breccia_types::lock::{RowMode, TableMode, TableModes};
+use breccia_types::read::KvRead;
 use breccia_types::table::TableRef;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{Command, NodeId, ServiceId, Slot, TableId};
@@ -10,6 +14,7 @@ use super::SERVICE_ID;
 
 const LOCK: u8 = 1;
 const RELEASE: u8 = 2;
+const READ: u8 = 3;
 
 const EXEMPT: u8 = 1;
 const IMPATIENT: u8 = 2;
@@ -52,6 +57,8 @@ pub(crate) enum Call {
     Lock(LockCall),
     /// Releases the locks with these numbers, or all.
     Release { owner: Owner, token: Option<Token>, numbers: Option<Vec<u64>> },
+    /// Answers an encoded get as if a transaction's spills were committed.
+    Read { spills: Vec<SpillRef>, read: Bytes },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +74,8 @@ pub(crate) struct LockCall {
     pub(crate) waits: bool,
     /// Whether the reply has the rows.
     pub(crate) reads: bool,
+    /// The owner's spills, whose rows it sees.
+    pub(crate) spills: Vec<SpillRef>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,6 +87,9 @@ pub(crate) struct Granted {
     pub(crate) blockers: Vec<u64>,
     /// The encoded reply to a multi-get of `wants`, or empty.
     pub(crate) rows: Bytes,
+    /// For each of `wants`, the last round in which the owner has spilled its row, or zero. May be
+    /// empty if all are zero.
+    pub(crate) rounds: Vec<u64>,
 }
 
 /// How a command treats row locks. A plain write has no standing, and waits for them.
@@ -128,7 +140,7 @@ impl Call {
         let mut out = Vec::with_capacity(128);
         let to = &mut Writer::new(&mut out);
         match self {
-            Self::Lock(LockCall { owner, token, table, held, wants, waits, reads }) => {
+            Self::Lock(LockCall { owner, token, table, held, wants, waits, reads, spills }) => {
                 to.put_u8(LOCK);
                 put_owner(to, *owner);
                 to.put_option(*token, put_token);
@@ -137,6 +149,12 @@ impl Call {
                 to.put_many(wants, put_want);
                 to.put_bool(*waits);
                 to.put_bool(*reads);
+                SpillRef::put_all(to, spills);
+            }
+            Self::Read { spills, read } => {
+                to.put_u8(READ);
+                SpillRef::put_all(to, spills);
+                to.put_bytes(read);
             }
             Self::Release { owner, token, numbers } => {
                 to.put_u8(RELEASE);
@@ -150,23 +168,37 @@ impl Call {
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let from = &mut Reader::new(bytes);
-        let tag = from.take_u8()?;
-        let owner = take_owner(from)?;
-        let token = from.take_option(take_token)?;
-        Ok(match tag {
+        Ok(match from.take_u8()? {
             LOCK => Self::Lock(LockCall {
-                owner,
-                token,
+                owner: take_owner(from)?,
+                token: from.take_option(take_token)?,
                 table: TableRef::take(from)?,
                 held: TableModes(from.take_u8()?),
                 wants: from.take_many(1, take_want)?,
                 waits: from.take_bool()?,
                 reads: from.take_bool()?,
+                spills: SpillRef::take_all(from)?,
             }),
-            RELEASE => Self::Release { owner, token, numbers: from.take_option(take_numbers)? },
+            RELEASE => Self::Release {
+                owner: take_owner(from)?,
+                token: from.take_option(take_token)?,
+                numbers: from.take_option(take_numbers)?,
+            },
+            READ => Self::Read { spills: SpillRef::take_all(from)?, read: from.take_bytes()? },
             tag => return Err(from.unknown("call", tag)),
         })
     }
+}
+
+/// Returns the request for a get that sees the spills of a transaction, if it has any.
+pub(crate) fn read_with_spills(spills: &[SpillRef], read: &KvRead) -> ShardRead {
+    let request = kv::codec::encode_read(read);
+    let consistency = Consistency::Linearizable;
+    if spills.is_empty() {
+        return ShardRead { service: kv::SERVICE_ID, request, consistency };
+    }
+    let request = Call::Read { spills: spills.to_vec(), read: request }.encode();
+    ShardRead { service: SERVICE_ID, request, consistency }
 }
 
 impl Granted {
@@ -177,6 +209,7 @@ impl Granted {
         to.put_many(&self.wants, |to, is_granted| to.put_bool(*is_granted));
         put_numbers(to, &self.blockers);
         to.put_bytes(&self.rows);
+        put_numbers(to, &self.rounds);
         out.into()
     }
 
@@ -187,6 +220,7 @@ impl Granted {
             wants: from.take_many(1, Reader::take_bool)?,
             blockers: take_numbers(from)?,
             rows: from.take_bytes()?,
+            rounds: take_numbers(from)?,
         })
     }
 }

@@ -10,15 +10,13 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use breccia_shard::transactions::UNLOCKED;
 use breccia_types::ServiceId;
 
 pub(crate) use self::messages::{
-    Bequest, Call, Granted, LockCall, Owner, Standing, Target, Token, Want,
+    Bequest, Call, Granted, LockCall, Owner, Standing, Target, Token, Want, read_with_spills,
 };
 pub(crate) use self::table::RowLockTable;
 
 /// The service of [`Call`]s, and of commands that have a [`Standing`]. No log entry has it.
 pub(crate) const SERVICE_ID: ServiceId = ServiceId::new(16);
-
-/// The position of the guard that a command fails if it lacks the locks on its rows.
-pub(crate) const UNLOCKED: u32 = u32::MAX - 1;

@@ -80,8 +80,13 @@ impl RowLockTable {
         let part = self.parts.entry(owner).or_insert_with(new);
         part.token.calls += 1;
         let token = part.token;
-        let rows = Bytes::new();
-        let mut reply = Granted { token, wants: Vec::new(), blockers: Vec::new(), rows };
+        let mut reply = Granted {
+            token,
+            wants: Vec::new(),
+            blockers: Vec::new(),
+            rows: Bytes::new(),
+            rounds: Vec::new(),
+        };
         let mut held = call.held;
         let queued = self.waiters.iter().position(|it| it.request.owner == owner);
         let earlier = self.waiters.iter().take(queued.unwrap_or(usize::MAX));

@@ -20,6 +20,7 @@ fn row(key: &'static str, mode: RowMode) -> Target {
 /// A waiting call for one lock, whose number is also its slot.
 fn call(id: u64, number: u16, target: Target) -> LockCall {
     LockCall {
+        spills: Vec::new(),
         owner: owner(id),
         token: None,
         table: TABLE,

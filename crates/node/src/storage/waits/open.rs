@@ -12,6 +12,7 @@ use breccia_replication::ProposeError;
 use breccia_replication::raft::Leadership;
 use breccia_shard::passes;
 use breccia_shard::transactions::{Attempt, Claim, LockMode, LockTable};
+use breccia_store::Lookup;
 use breccia_types::limits::SHARD_LOCKS_MAX;
 use breccia_types::{Command, TableId};
 use bytes::Bytes;
@@ -21,6 +22,7 @@ use super::queue::{AppliedLocks, Kind, Needs, Obstacle, Queue, Released};
 use super::turn::Admission;
 use super::{Resumed, State, WaitError, Waiter, Waits, send};
 use crate::storage::local::LocalShard;
+use crate::storage::replica::ShardData;
 use crate::storage::row_locks::{Bequest, Granted, LockCall, Owner, RowLockTable, Token, Want};
 
 /// How long a call waits for a lock before it reports its present blockers.
@@ -57,6 +59,7 @@ pub(crate) struct Handover(Arc<Waits>);
 struct Gate<'a> {
     open: &'a RowLockTable,
     applied: &'a LockTable,
+    data: &'a ShardData,
 }
 
 impl LocalShard {
@@ -208,10 +211,11 @@ impl LocalShard {
     /// Returns the reason why a command that has no locks must be parked, if there is one.
     pub(super) fn open_obstacle(&self, state: &State, needs: &Needs) -> Option<Obstacle> {
         let OpenLocks { table, parked, .. } = &state.open;
-        if table.is_empty() && !parked.has_claims() {
+        if table.is_empty() && !parked.has_claims() && !self.data.locks().has_spills() {
             return None;
         }
-        parked.obstacle(needs, &Gate { open: table, applied: &self.data.locks().read() })
+        let applied = &self.data.locks().read();
+        parked.obstacle(needs, &Gate { open: table, applied, data: &self.data })
     }
 
     pub(super) fn park(
@@ -233,7 +237,8 @@ impl LocalShard {
     /// Passes the parked writes whose rows are free on to the main queue.
     pub(super) fn unpark(&self, state: &mut State) -> Vec<Resumed> {
         let OpenLocks { table, parked, .. } = &mut state.open;
-        let released = parked.release(&Gate { open: table, applied: &self.data.locks().read() });
+        let data = &*self.data;
+        let released = parked.release(&Gate { open: table, applied: &data.locks().read(), data });
         let mut replies = Vec::new();
         for Released { item: Parked { waiter, needs }, .. } in released {
             match self.obstacle(state, &needs) {
@@ -288,7 +293,12 @@ impl Drop for Handover {
 
 impl AppliedLocks for Gate<'_> {
     fn blocks(&self, claim: &Claim) -> bool {
-        self.open.blocks(claim)
+        // A spilled row that is not in memory passes. The log rejects the write, and its retry waits.
+        let get = |raw: &[u8]| match self.data.engine().get_cached(raw)? {
+            Lookup::Found(stored) => Ok(Some(stored)),
+            Lookup::Absent | Lookup::NotCached => Ok(None),
+        };
+        self.open.blocks(claim) || self.applied.spills().block(claim, &get).unwrap_or_default()
     }
 
     fn has_part(&self, attempt: &Attempt) -> bool {

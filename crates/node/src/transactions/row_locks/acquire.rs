@@ -156,6 +156,7 @@ impl Acquisition<'_> {
         let call = {
             let mut ledger = holder.ledger.lock();
             let held = ledger.modes(self.table.id);
+            let spills = ledger.spills.on(self.table.id);
             let Some(part) = ledger.part(shard, &holder.locks.cluster.view.placement()) else {
                 return Ok(Progress::default());
             };
@@ -164,7 +165,7 @@ impl Acquisition<'_> {
             let token = part.token;
             let table = self.table;
             let reads = self.options.reads;
-            Call::Lock(LockCall { owner, token, table, held, wants, waits, reads })
+            Call::Lock(LockCall { owner, token, table, held, wants, waits, reads, spills })
         };
         // A call also waits for prepared writes, which is a wait for locks.
         let limit = self.options.timeout.map(|limit| Instant::now() + limit.max(CALL_TIME_MIN));
@@ -181,9 +182,10 @@ impl Acquisition<'_> {
             let is_harmless = holder.ledger.lock().forgive_loss(shard);
             return if is_harmless { Ok(Progress::default()) } else { Err(LockError::RowsLost) };
         }
-        let Granted { token, wants, blockers, rows } =
+        let Granted { token, wants, blockers, rows, rounds } =
             Granted::decode(reply).map_err(RequestError::internal)?;
-        holder.ledger.lock().parts.entry(shard).and_modify(|part| part.token = Some(token));
+        let mut ledger = holder.ledger.lock();
+        ledger.parts.entry(shard).and_modify(|part| part.token = Some(token));
         let rows: Vec<Option<Row>> = if rows.is_empty() {
             vec![None; wants.len()]
         } else {
@@ -193,8 +195,12 @@ impl Acquisition<'_> {
                 _ => return Err(RequestError::internal("unexpected response to a lock").into()),
             }
         };
-        let results =
-            wants.into_iter().zip(rows).map(|(is_granted, row)| LockedRow { is_granted, row });
+        let stamp_of = |at| rounds.get(at).and_then(|it| ledger.spills.stamp(self.table.id, *it));
+        let results = wants
+            .into_iter()
+            .zip(rows)
+            .enumerate()
+            .map(|(at, (is_granted, row))| LockedRow { is_granted, row, spilled_at: stamp_of(at) });
         Ok(Progress { results: results.take(positions.len()).collect(), blockers })
     }
 

@@ -8,6 +8,7 @@ use breccia_types::lock::{RowMode, TableMode, TableModes};
 use breccia_types::{ShardId, Slot, TableId};
 use bytes::Bytes;
 
+use super::spills::SpillLedger;
 use crate::storage::row_locks::{Target, Token, Want};
 
 /// The memory of a lock on this node, without its key.
@@ -22,6 +23,7 @@ pub(super) struct Ledger {
     /// The number of granted locks that have or imply a mode on a table.
     modes: HashMap<(TableId, TableMode), usize>,
     pub(super) parts: HashMap<ShardId, Part>,
+    pub(super) spills: SpillLedger,
     last_number: u64,
     key_bytes: usize,
 }
@@ -63,7 +65,8 @@ impl Ledger {
 
     pub(super) fn modes(&self, table: TableId) -> TableModes {
         let held = TableMode::ALL.into_iter().filter(|it| self.modes.contains_key(&(table, *it)));
-        held.fold(TableModes::default(), TableModes::with)
+        let spilled = self.spills.has_writes(table).then_some(TableMode::RowExclusive);
+        held.chain(spilled).fold(TableModes::default(), TableModes::with)
     }
 
     pub(super) fn request(

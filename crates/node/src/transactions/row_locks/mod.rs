@@ -4,6 +4,8 @@
 mod acquire;
 mod ledger;
 mod owners;
+mod release;
+mod spills;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -24,21 +26,16 @@ use breccia_types::{RequestError, ShardId, Slot, TableId};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use tokio::runtime;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use self::acquire::Acquisition;
 use self::ledger::Ledger;
 pub(crate) use self::owners::Owners;
+pub use self::release::Releasing;
+pub use self::spills::SpillRound;
 use super::locks::{LockError, Locks};
 use crate::base::context;
 use crate::storage::row_locks::{Call, Owner, SERVICE_ID, Standing, Target, Want};
-
-/// How long a release is retried. After that, the leader frees the rows once the owner has ended.
-const RELEASE_WITHIN: Duration = Duration::from_secs(10);
-/// How long a client waits for a release, which only keeps others from seeing a needless lock.
-const RELEASE_AWAITED: Duration = Duration::from_secs(1);
 
 /// The locks of one transaction, which end when this is dropped. It makes one request at a time.
 pub struct RowLocks(Arc<Holder>);
@@ -68,13 +65,11 @@ pub struct LockOptions {
 pub struct LockedRow {
     /// Whether the transaction holds the lock.
     pub is_granted: bool,
-    /// The latest committed row, if there is one and the request reads.
+    /// The latest row that is committed or that the transaction has spilled, if the request reads.
     pub row: Option<Row>,
+    /// The stamp with which the transaction has last spilled the row, if it has.
+    pub spilled_at: Option<u64>,
 }
-
-/// A release that continues even if this is dropped.
-#[derive(Default)]
-pub struct Releasing(Option<JoinHandle<()>>);
 
 impl RowLocks {
     pub(super) fn new(locks: Arc<Locks>) -> Self {
@@ -213,12 +208,8 @@ impl RowLocks {
                 |want: &Want| ledger.holds.get(&want.number).is_some_and(|it| !it.is_granted);
             Vec::from_iter(wants.iter().map(is_new))
         };
-        if !wants.is_empty() && !holder.is_listed.swap(true, Ordering::Relaxed) {
-            holder.locks.owners.add(
-                holder.owner,
-                options.process_id,
-                holder.locks.cluster.clock.now(),
-            );
+        if !wants.is_empty() {
+            holder.list(options.process_id);
         }
         let results = vec![LockedRow::default(); wants.len()];
         let blockers = Vec::new();
@@ -286,68 +277,6 @@ impl RowLocks {
         self.0.ledger.lock().bytes()
     }
 
-    /// Releases the locks from a stamp on, except those on the rows for which `keeps` holds.
-    pub fn release_from(&self, stamp: u64, keeps: impl Fn(TableId, &Bytes) -> bool) -> Releasing {
-        let mut ledger = self.0.ledger.lock();
-        let recent = ledger.holds.values().rev().take_while(|hold| hold.stamp >= stamp);
-        let ending =
-            recent.filter(|it| it.want.target.key().is_none_or(|key| !keeps(it.table, key)));
-        let numbers = Vec::from_iter(ending.map(|hold| hold.want.number));
-        let released = numbers.into_iter().filter_map(|number| ledger.remove(number)).collect();
-        drop(ledger);
-        self.release_wants(released)
-    }
-
-    fn release_wants(&self, mut wants: Vec<Want>) -> Releasing {
-        let holder = self.holder();
-        Releasing::of((!wants.is_empty()).then_some(async move {
-            let deadline = Instant::now() + RELEASE_WITHIN;
-            while !wants.is_empty() {
-                let placement = holder.locks.cluster.view.placement();
-                let mut groups = BTreeMap::<_, Vec<Want>>::new();
-                // After a split, both children have a strong lock on a table.
-                let (rows, tables) =
-                    wants.drain(..).partition::<Vec<_>, _>(|it| !it.target.is_everywhere());
-                if !tables.is_empty() {
-                    groups.extend(placement.shards().map(|(shard, _)| (shard, tables.clone())));
-                }
-                for want in rows {
-                    groups.entry(placement.shard_of(want.slot)).or_default().push(want);
-                }
-                let calls = groups.into_iter().map(async |(shard, wants)| {
-                    let numbers = Some(wants.iter().map(|want| want.number).collect());
-                    let call = Call::Release { owner: holder.owner, token: None, numbers };
-                    let is_split = holder.call(shard, &call, deadline).await == Ok(None);
-                    if is_split { wants } else { Vec::new() }
-                });
-                wants = join_all(calls).await.concat();
-            }
-        }))
-    }
-
-    /// Releases all locks. After a commit, its shards have done so already.
-    pub fn release_all(&self, has_committed: bool) -> Releasing {
-        let holder = self.holder();
-        if !holder.is_listed.swap(false, Ordering::Relaxed) {
-            return Releasing::default();
-        }
-        holder.locks.owners.remove(holder.owner);
-        let parts = std::mem::take(&mut *holder.ledger.lock()).parts;
-        let placement = holder.locks.cluster.view.placement();
-        let is_remaining = |(shard, slots): &(ShardId, RangeInclusive<u16>)| match parts.get(shard)
-        {
-            Some(part) => !(has_committed && part.joins_commit),
-            None => parts.values().any(|part| part.slots.contains(slots.start())),
-        };
-        let shards =
-            Vec::from_iter(placement.shards().filter(is_remaining).map(|(shard, _)| shard));
-        Releasing::of((!shards.is_empty()).then_some(async move {
-            let call = Call::Release { owner: holder.owner, token: None, numbers: None };
-            let deadline = Instant::now() + RELEASE_WITHIN;
-            join_all(shards.into_iter().map(|shard| holder.call(shard, &call, deadline))).await;
-        }))
-    }
-
     /// Confirms that no lock on a table is lost and, with `checks_rows`, none on a row.
     ///
     /// # Errors
@@ -377,6 +306,13 @@ impl Drop for RowLocks {
 }
 
 impl Holder {
+    /// Must be called before any leader knows the owner.
+    fn list(&self, process_id: i32) {
+        if !self.is_listed.swap(true, Ordering::Relaxed) {
+            self.locks.owners.add(self.owner, process_id, self.locks.cluster.clock.now());
+        }
+    }
+
     /// Returns the standing of a command that commits the transaction's rows in a shard.
     pub(super) fn standing(&self, shard: ShardId, releases: bool) -> Standing {
         let mut ledger = self.ledger.lock();
@@ -447,25 +383,6 @@ impl Holder {
         {
             Err(_) if cluster.view.placement().has_ended(shard) => Ok(None),
             result => result.map(Some),
-        }
-    }
-}
-
-impl Releasing {
-    fn of(work: Option<impl Future<Output = ()> + Send + 'static>) -> Self {
-        Self(work.and_then(|work| Some(runtime::Handle::try_current().ok()?.spawn(work))))
-    }
-
-    /// Whether there is nothing to wait for.
-    #[must_use]
-    pub const fn is_empty(&self) -> bool {
-        self.0.is_none()
-    }
-
-    /// Waits until the leaders have released the locks, but only briefly.
-    pub async fn done(self) {
-        if let Some(task) = self.0 {
-            let _ = timeout(RELEASE_AWAITED, task).await;
         }
     }
 }

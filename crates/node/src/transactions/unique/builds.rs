@@ -7,7 +7,7 @@ use breccia_shard::passes::PageClaims;
 use breccia_shard::transactions::{Identity, PlacedStep};
 use breccia_shard::typed::{Checked, RowCodec};
 use breccia_shard::unique::{Claim, Purpose, UniqueTables, append_claims};
-use breccia_transactions::{Transaction, commit};
+use breccia_transactions::{Spilled, Transaction, commit};
 use breccia_types::RequestError;
 use tokio::time::Instant;
 
@@ -30,7 +30,8 @@ pub(crate) async fn claim_page(
     let by_constraint: Vec<&[Claim]> =
         claims.chunk_by(|a, b| a.entry.value.constraint == b.entry.value.constraint).collect();
     for claims in by_constraint {
-        let reads = Reads { cluster, deadline: Instant::now() + TIMEOUT, memory: None };
+        let reads =
+            Reads { cluster, deadline: Instant::now() + TIMEOUT, memory: None, spills: &[] };
         let named = reads.named(claims).await?;
         let mut steps = Vec::new();
         let conflicts = append_claims(&mut steps, &tables, claims, &named, Purpose::Build);
@@ -64,6 +65,7 @@ pub(super) async fn commit_steps(
         timeout: TIMEOUT,
         lock_timeout: None,
         validator: None,
+        spilled: Spilled::default(),
     };
     Box::pin(commit(&Sending { cluster, sender: Sender::Exempt }, transaction)).await.map(drop)
 }

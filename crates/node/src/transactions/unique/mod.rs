@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_shard::transactions::PlacedStep;
+use breccia_shard::transactions::spills::SpillRef;
 use breccia_shard::typed::RowCodec;
 use breccia_shard::unique::{
     Conflict, ENTRIES, EntryId, Forecast, Purpose, UNCLAIMED, UniqueTable, UniqueTables,
@@ -36,11 +37,21 @@ use crate::storage::row_locks::UNLOCKED;
 
 /// The size of the rows and programs from which they are evaluated on a thread that may block.
 const INLINE_BYTES_MAX: usize = 32 << 10;
+/// The most new rows whose entries are assumed to be absent. One that exists costs an attempt.
+const UNREAD_ROWS_MAX: usize = 8;
 /// The bounds on the pause before a transaction is planned again.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 pub(super) const BUSY: RequestError = RequestError::Busy { shard: ShardId::META };
+
+/// What a plan takes the entries of its claims to be. Guards verify that.
+#[derive(Clone, Copy)]
+enum Entries<'a> {
+    Absent,
+    /// They are read, with the spills of the transaction.
+    Read(&'a [SpillRef]),
+}
 
 /// Spaces out the attempts of a write that has lost a race.
 pub(crate) struct Retries {
@@ -73,6 +84,18 @@ impl Coordinators {
         }
     }
 
+    /// Appends the claims to the steps of a round, whose transaction has locked their entries.
+    pub(super) async fn add_claims(
+        &self,
+        steps: &mut Vec<PlacedStep>,
+        spills: &[SpillRef],
+        deadline: Instant,
+    ) -> Result<(), RequestError> {
+        let forecasts = self.forecasts(steps);
+        let purpose = Purpose::Write { arbiters: &[], is_tentative: false };
+        self.plan(steps, forecasts, purpose, Entries::Read(spills), deadline).await.map(drop)
+    }
+
     fn forecasts(&self, steps: &[PlacedStep]) -> BTreeMap<TableId, Forecast> {
         let state = self.cluster.view.present();
         state.as_ref().map(|state| Forecast::all(&state.typed, steps)).unwrap_or_default()
@@ -93,10 +116,18 @@ impl Coordinators {
         // Entries are not read at one instant, so a row that has just committed may show up in
         // another constraint before it does in an arbiter.
         let mut is_tentative = !arbiters.is_empty();
+        // The values of a few new rows rarely have entries, so the first attempt does not read them.
+        let is_new = arbiters.is_empty()
+            && given.len() <= UNREAD_ROWS_MAX
+            && given
+                .iter()
+                .all(|it| matches!(&it.step, Step::Edit(edit) if edit.action.only_inserts()));
+        let mut entries = if is_new { Entries::Absent } else { Entries::Read(&[]) };
         loop {
             let mut attempt = transaction.clone();
             let purpose = Purpose::Write { arbiters, is_tentative };
-            let conflicts = self.plan(&mut attempt.steps, forecasts, purpose, deadline).await?;
+            let conflicts =
+                self.plan(&mut attempt.steps, forecasts, purpose, entries, deadline).await?;
             attempt.timeout = deadline.saturating_duration_since(Instant::now());
             attempt.lock_timeout = attempt.lock_timeout.filter(|limit| *limit < attempt.timeout);
             let extra_bytes = extra_bytes + size_of_val(given.as_slice());
@@ -116,7 +147,9 @@ impl Coordinators {
                     if !given.iter().any(PlacedStep::is_edit) => {}
                 result => return result,
             }
-            retries.pause().await?;
+            if matches!(std::mem::replace(&mut entries, Entries::Read(&[])), Entries::Read(_)) {
+                retries.pause().await?;
+            }
             forecasts = self.forecasts(given);
         }
     }
@@ -127,10 +160,12 @@ impl Coordinators {
         steps: &mut Vec<PlacedStep>,
         forecasts: BTreeMap<TableId, Forecast>,
         purpose: Purpose<'_>,
+        entries: Entries<'_>,
         deadline: Instant,
     ) -> Result<BTreeMap<usize, Conflict>, RequestError> {
         let memory = self.charge(0);
-        let reads = Reads { cluster: &self.cluster, deadline, memory: Some(&memory) };
+        let spills = if let Entries::Read(spills) = entries { spills } else { &[] };
+        let reads = Reads { cluster: &self.cluster, deadline, memory: Some(&memory), spills };
         let mut tables = UniqueTables::new();
         let mut claims = Vec::new();
         for (id, forecast) in forecasts {
@@ -147,7 +182,10 @@ impl Coordinators {
             claims.extend(found);
             check_size(steps, 2 * claims.len())?;
         }
-        let named = reads.named(&claims).await?;
+        let named = match entries {
+            Entries::Absent => vec![None; claims.len()],
+            Entries::Read(_) => reads.named(&claims).await?,
+        };
         let conflicts = append_claims(steps, &tables, &claims, &named, purpose);
         check_size(steps, 0).map(|()| conflicts)
     }
@@ -179,7 +217,9 @@ impl<'a> Transactions<'a> {
             let cluster = self.handle.cluster.as_ref();
             check_entries(&cluster.view, table.id)?;
             let memory = self.handle.coordinators.charge(0);
-            let reads = Reads { cluster, deadline: context::deadline(), memory: Some(&memory) };
+            let spills = &self.sender.to_shared().spills();
+            let reads =
+                Reads { cluster, deadline: context::deadline(), memory: Some(&memory), spills };
             let entries: Vec<_> =
                 values.iter().map(|&value| EntryId { table: table.id, value }.key()).collect();
             let named = reads.values(ENTRIES, &entries).await?;

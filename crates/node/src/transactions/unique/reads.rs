@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use breccia_resources::memory::Reservation;
 use breccia_ring::slot_of;
-use breccia_router::{Consistency, ShardRead};
 use breccia_shard::kv;
+use breccia_shard::transactions::spills::SpillRef;
 use breccia_shard::unique::{Claim, ENTRIES, Location};
 use breccia_transactions::is_unknown;
 use breccia_types::kv::Row;
@@ -18,6 +18,7 @@ use futures::stream::{FuturesUnordered, TryStreamExt};
 use tokio::time::Instant;
 
 use crate::base::context;
+use crate::storage::row_locks::read_with_spills;
 use crate::transactions::NodeCluster;
 
 /// The number of requests in flight, and the most keys in each.
@@ -38,6 +39,8 @@ pub(super) struct Reads<'c> {
     pub(super) deadline: Instant,
     /// Grows with the collected rows. Background work reads a bounded page, and needs none.
     pub(super) memory: Option<&'c Reservation>,
+    /// The spills of the reading transaction.
+    pub(super) spills: &'c [SpillRef],
 }
 
 /// The keys of one request.
@@ -143,9 +146,7 @@ impl Reads<'_> {
         };
         let retention = Retention::default();
         let table = TableView { id: location.table.id, kind: location.table.kind, retention };
-        let request = kv::codec::encode_read(&KvRead { table, operation });
-        let read =
-            ShardRead { service: kv::SERVICE_ID, request, consistency: Consistency::Linearizable };
+        let read = read_with_spills(self.spills, &KvRead { table, operation });
         // A read waits for pending writes, which is a wait for locks.
         let limit = context::lock_timeout().map(|limit| Instant::now() + limit.max(LOCK_WAIT_MIN));
         let limit = limit.filter(|limit| *limit < self.deadline);

@@ -205,8 +205,12 @@ impl Upkeep {
             }
             Ok::<_, RequestError>(())
         };
-        let reads =
-            Reads { cluster: &self.cluster, deadline: Instant::now() + TIMEOUT, memory: None };
+        let reads = Reads {
+            cluster: &self.cluster,
+            deadline: Instant::now() + TIMEOUT,
+            memory: None,
+            spills: &[],
+        };
         reads.visit(table.rows, &keys, &mut keep_if_held).await?;
         let mut steps = Vec::new();
         for claim in stale.iter().flatten() {

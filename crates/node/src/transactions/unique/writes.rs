@@ -40,7 +40,8 @@ impl Transactions<'_> {
         }
         let memory = self.handle.coordinators.charge(0);
         let deadline = context::write_deadline();
-        let reads = Reads { cluster: &self.handle.cluster, deadline, memory: Some(&memory) };
+        let reads =
+            Reads { cluster: &self.handle.cluster, deadline, memory: Some(&memory), spills: &[] };
         let location = self.unique_table(table)?.rows;
         let mut rows = reads.rows(location, &keys).await?.into_iter();
         let mut guarded = Vec::with_capacity(writes.len());

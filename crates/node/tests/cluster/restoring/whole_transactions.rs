@@ -7,6 +7,7 @@ use breccia_node::restore::{BackupTable, RestoreError, VerifyOptions, verify};
 use breccia_node::{Node, NodeConfig, PublishOptions, TableStep};
 use breccia_testkit::cluster::single;
 use breccia_testkit::phases::{Phased, keep_transferring, keys_apart, transfer};
+use breccia_testkit::spills;
 use breccia_testkit::waiting::wait_until;
 use breccia_types::transaction::Step;
 use breccia_types::{Table, TableKind, TableOptions, Timestamp};
@@ -100,6 +101,33 @@ async fn a_restore_finishes_decided_transactions_and_aborts_prepared_ones() {
     assert_eq!(rows(&node, "b", "").await.len(), 1);
     let steps = transfer(&bank.tables, &other_keys, 3).to_vec();
     node.transactions().commit(steps, None).await.expect("no lock remains");
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_drains_committed_spills_and_discards_open_ones() {
+    let bank = Bank::open().await;
+    bank.back_up().await;
+    let keys = Vec::from_iter((0..20).map(|number| Bytes::from(format!("{number}"))));
+    let committed = spills::spill(&bank.node, &bank.tables[0], &keys, "1").await;
+    let decision = spills::decide(&bank.node, &committed).await;
+    let _open = spills::spill(&bank.node, &bank.tables[1], &keys, "2").await;
+    bank.back_up().await;
+    bank.node.shutdown().await;
+    let just_before = decision.at.saturating_sub(Duration::from_micros(1));
+    for (moment, rows) in [(None, 20), (Some(decision.at), 20), (Some(just_before), 0)] {
+        assert_eq!(bank.values("a", moment).await.expect("restores"), vec!["1"; rows]);
+    }
+    assert_eq!(bank.values("b", None).await.expect("restores"), [""; 0]);
+    let verified = verify(bank.store.newest(), VerifyOptions::new(bank.scratch.path())).await;
+    assert_eq!(verified.expect("is intact").rows(), 20);
+
+    let data = temporary();
+    bank.store.restore(data.path()).await.expect("restores");
+    let node = Node::open(single(data.path())).await.expect("opens");
+    let has_no_parts = async || node.transactions().stored().await.is_ok_and(|it| it.parts == 0);
+    wait_until("the open spill is discarded", has_no_parts).await;
+    assert_eq!([rows(&node, "a", "").await.len(), rows(&node, "b", "").await.len()], [20, 0]);
     node.shutdown().await;
 }
 

@@ -8,6 +8,7 @@ use breccia_node::types::{Change, Event, Part, Start};
 use breccia_node::{ChangeReader, Node};
 use breccia_testkit::cluster::{Cluster, split_all};
 use breccia_testkit::phases::Phased;
+use breccia_testkit::spills;
 use breccia_testkit::waiting::{PATIENCE, wait_until};
 use breccia_types::{Table, Timestamp};
 use bytes::Bytes;
@@ -168,6 +169,26 @@ async fn a_part_holds_back_the_watermark_through_a_split() {
     consumer.assert_holds(1, "").await;
     phased.finish(&decision).await;
     consumer.read_until("0=a 2=a 3=a").await;
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_abandoned_spill_holds_back_the_watermark_through_a_split_and_is_then_drained() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    pause_resolvers([node], true);
+    let table = with_feed(node, "t").await;
+    let mut consumer = Consumer::start(node, "t").await;
+    consumer.read_until("").await;
+    let locks = spills::spill(node, &table, &[0, 2, 3].map(key), "a").await;
+    spills::decide(node, &locks).await;
+    drop(locks);
+    split_all(node).await;
+    consumer.assert_holds(1, "").await;
+    pause_resolvers([node], false);
+    consumer.read_until("0=a 2=a 3=a").await;
+    let has_no_parts = async || node.transactions().stored().await.is_ok_and(|it| it.parts == 0);
+    wait_until("all spills have ended", has_no_parts).await;
     cluster.shut_down().await;
 }
 

@@ -142,6 +142,8 @@ impl Connection<'_> {
             }
             TransactionCommand::Release(name) => {
                 let was_writable = self.explicit_block("RELEASE SAVEPOINT")?.release(name)?;
+                let mark = self.transaction().latest().mark;
+                self.client.database.release_savepoints(mark);
                 // Unlike other settings, `read only` ends with its savepoint.
                 if was_writable && self.settings.values().is_read_only() {
                     self.settings.set("transaction_read_only", Some("off"), true)?;

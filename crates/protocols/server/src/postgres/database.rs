@@ -400,6 +400,12 @@ impl Database for NodeDatabase {
         self.transaction().map_or(0, |it| it.savepoint())
     }
 
+    fn release_savepoints(&self, mark: u64) {
+        if let Some(transaction) = self.transaction() {
+            transaction.release_savepoints(mark);
+        }
+    }
+
     fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {
         self.release_rows(mark);
         self.transaction().map_or(Ok(Vec::new()), |it| it.roll_back_to(mark))

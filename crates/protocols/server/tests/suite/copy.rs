@@ -112,18 +112,20 @@ async fn a_bad_last_row_names_its_line_and_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_copy_is_atomic_into_an_empty_table_and_otherwise_needs_the_setting() {
+async fn a_large_copy_is_atomic_unless_the_setting_says_otherwise() {
     let mut connection = Connection::open(serve().await.address).await;
     connection.start_wide_copy((0..LARGE).chain([0])).await;
     connection.finish_copy("C23505").await;
     connection.start_wide_copy(0..LARGE).await;
     connection.finish_copy("COPY 17").await;
-    connection.start_wide_copy(LARGE..2 * LARGE).await;
-    assert!(connection.finish_copy("C54000").await.contains("breccia.non_atomic"));
+    connection.start_wide_copy((LARGE..2 * LARGE).chain([0])).await;
+    assert!(connection.finish_copy("C23505").await.contains("COPY t, line 18"));
+    connection.start_wide_copy(-LARGE..0).await;
+    connection.finish_copy("COPY 17").await;
     connection.run("set breccia.non_atomic = on", "SET").await;
     connection.start_wide_copy((LARGE..2 * LARGE).chain([0])).await;
     assert!(connection.finish_copy("C23505").await.contains("17 rows were inserted"));
-    connection.run("select _key from t", "SELECT 34").await;
+    connection.run("select _key from t", "SELECT 51").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,7 +138,7 @@ async fn a_large_copy_never_discards_a_concurrent_insert() {
     wait_until("the load has staged its copy", async || node.catalog().schema_of(copy).is_some())
         .await;
     Connection::open(address).await.run("insert into t values (-1, 'kept')", "INSERT 0 1").await;
-    let error = loader.finish_copy("breccia.non_atomic").await;
+    let error = loader.finish_copy("Run the load again").await;
     assert!(error.contains("C40001"), "{error}");
     loader.run("select v || count(*) over () from t", "kept1").await;
 }

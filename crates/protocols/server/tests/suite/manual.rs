@@ -220,7 +220,7 @@ fn the_limits_of_postgres_connections_are_those_of_the_code() {
 fn the_limits_of_writes_and_schemas_are_those_of_the_code() {
     use breccia_postgres::limits as postgres;
     use breccia_schema::limits as schema;
-    use breccia_types::edit::RETURNED_BYTES_MAX;
+    use breccia_statements::RESULT_BYTES_MAX;
 
     let bytes = size(all::TRANSACTION_BYTES_MAX);
     let statement = format!("{}, with {bytes}", grouped(all::TRANSACTION_COMMANDS_MAX));
@@ -234,8 +234,11 @@ fn the_limits_of_writes_and_schemas_are_those_of_the_code() {
         schema::EXPONENT_DIGITS_MAX
     );
     let code = [
-        ("changes of an atomic statement or a SQL transaction", statement),
-        ("whole rows and keys that the shards send for `returning`", size(RETURNED_BYTES_MAX)),
+        (
+            "rows of one `values` list; rows that a transaction locks without writing them",
+            statement,
+        ),
+        ("rows that a write or a locking query returns", size(RESULT_BYTES_MAX)),
         ("returned rows as JSON", size(postgres::RETURNED_JSON_BYTES_MAX)),
         ("statements in one request of REST or gRPC", grouped(postgres::CALL_STATEMENTS_MAX)),
         ("time to wait for the outcome of a canceled write", time(postgres::CANCEL_TIMEOUT)),

@@ -1,6 +1,7 @@
 //! Decides whether the prepared writes of transactions could change the answers to selections.
 
 use breccia_shard::transactions::{LockTable, Part};
+use breccia_types::Timestamp;
 use breccia_types::kv::KvWrite;
 use bytes::Bytes;
 
@@ -37,7 +38,10 @@ impl Pending {
             return false;
         }
         let mut matcher = Matcher::new(selection);
-        if !matcher.can_test() || locks.locked_rows() > LOCKED_ROWS_MAX {
+        if !matcher.can_test()
+            || locks.locked_rows() > LOCKED_ROWS_MAX
+            || locks.has_prepared_spill(table, Timestamp::MAX)
+        {
             return true;
         }
         let mut writes = locks.parts().flat_map(Part::writes).filter(|(of, ..)| *of == table);

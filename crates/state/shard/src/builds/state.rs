@@ -50,7 +50,7 @@ struct KeyRange {
 /// # Errors
 /// Any error from reading the shard.
 pub fn is_readable(shard: &dyn Shard, index: IndexId) -> Result<bool, StoreError> {
-    let stored = shard.get(&key::own(&record_name(index)))?;
+    let stored = shard.get(&state_key(index))?;
     Ok(stored.map(BuildState::of_record).transpose()?.is_some_and(|state| state.is_built()))
 }
 
@@ -184,6 +184,11 @@ impl KeyRange {
     fn take(reader: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { from: reader.take_bytes()?, to: reader.take_option(Reader::take_bytes)? })
     }
+}
+
+/// Returns the raw key of an index's state.
+pub(crate) fn state_key(index: IndexId) -> Vec<u8> {
+    key::own(&record_name(index))
 }
 
 fn record_name(index: IndexId) -> Vec<u8> {

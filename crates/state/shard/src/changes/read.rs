@@ -19,6 +19,7 @@ use super::record::{self, Record, Recorded, Sequence};
 use crate::applied::read_applied;
 use crate::rules::installed_revision;
 use crate::service::ReadError;
+use crate::transactions::spills::Spill;
 use crate::transactions::{LockTable, Part};
 
 /// The size after which a page ends with the current command, in bytes.
@@ -183,7 +184,8 @@ impl PageRequest {
             part.writes()
                 .any(|(table, key, _)| table == self.table.id && key.starts_with(&self.prefix))
         };
-        locks.parts().filter(is_requested).map(|part| part.prepared_at).min()
+        let spills = locks.spills().on(self.table.id).filter_map(Spill::prepared_at);
+        locks.parts().filter(is_requested).map(|part| part.prepared_at).chain(spills).min()
     }
 
     fn missing_feed(&self, id: ShardId, shard: &dyn Reader) -> Result<ReadError, StoreError> {

@@ -109,6 +109,9 @@ fn malformed(error: DecodeError) -> Box<Violation> {
     violation(&Error::internal(format_args!("an edit is malformed: {error}")), &[])
 }
 
+/// The start of the message of [`check_returned`].
+pub const TOO_MUCH_RETURNED: &str = "a statement with RETURNING can change at most";
+
 /// Checks the total size of the rows that edits return, up to the row with this key.
 ///
 /// # Errors
@@ -118,8 +121,7 @@ pub fn check_returned(bytes: usize, key: &[u8]) -> Checked<()> {
         return Ok(());
     }
     let message = format!(
-        "a statement with RETURNING can change at most {RETURNED_BYTES_MAX} bytes of rows; omit \
-         RETURNING, or change fewer rows"
+        "{TOO_MUCH_RETURNED} {RETURNED_BYTES_MAX} bytes of rows; omit RETURNING, or change fewer rows"
     );
     Err(violation(&Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message), key))
 }

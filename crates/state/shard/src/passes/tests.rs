@@ -305,7 +305,8 @@ fn a_check_waits_for_a_row_that_was_prepared_before_the_constraint() {
     let attempt = Attempt { expires_at, id: 1, coordinator: NodeId::new(9), home: slot };
     let step = Step::Write(replica.table.put(key(1), "{}".into()));
     let steps = vec![PlacedStep { index: 0, slot, step }];
-    let prepare = Request::Prepare(Prepare { attempt, shard: SHARD, waits: false, steps });
+    let prepare =
+        Request::Prepare(Prepare { attempt, shard: SHARD, waits: false, steps, spills: None });
     replica.apply(vec![prepare.command(None)]).expect("prepares");
     let verdict = Verdict::Commit { prepared_at: replica.now, decided_at: replica.now.next() };
     replica.alter(Alteration::SetNotNull { name: "n".into(), is_not_null: true }, Work::Check);
@@ -334,7 +335,8 @@ fn a_unique_build_claims_an_expired_row_that_a_prepared_update_brings_back() {
         let attempt = Attempt { expires_at, id: 1, coordinator: NodeId::new(9), home: slot };
         let update = |index| PlacedStep { index, slot, step: Step::Write(row(index)) };
         let steps = [0, 1, 3, 4].map(update).to_vec();
-        let prepare = Request::Prepare(Prepare { attempt, shard: SHARD, waits: false, steps });
+        let prepare =
+            Request::Prepare(Prepare { attempt, shard: SHARD, waits: false, steps, spills: None });
         replica.apply(vec![prepare.command(None)]).expect("prepares");
         replica.now = replica.now.saturating_add(life);
         replica.put(9..10, "{}");

@@ -11,6 +11,7 @@ use breccia_types::{Level, Outcome, Rejected, RequestId, ShardId, TableId, Times
 
 use super::evaluation::evaluate;
 use super::locks::LockedRow;
+use super::spills::SpillId;
 use super::{
     Attempt, Decide, Decision, Finish, Intent, LockMode, Part, Participant, PlacedStep, Prepare,
     Reply, Request, SERVICE_ID, Verdict, WorkingLocks, records,
@@ -47,6 +48,7 @@ impl Applier<'_, '_> {
                 return self.decide_alone(decide, id);
             }
             Request::Decide(decide) => return self.decide_across_shards(decide, id),
+            Request::Spill(command) => self.change_spill(command)?,
             Request::Resolve(attempt) => self.resolve(&attempt)?,
             Request::Finish(finishes) => {
                 finishes.iter().try_for_each(|finish| self.finish(finish))?;
@@ -80,14 +82,19 @@ impl Applier<'_, '_> {
     }
 
     fn prepare(&mut self, prepare: Prepare) -> Result<Reply, StoreError> {
-        let Prepare { attempt, shard, mut steps, .. } = prepare;
+        let Prepare { attempt, shard, mut steps, spills, .. } = prepare;
         if shard != self.shard {
             return Ok(Reply::Moved);
         }
         if let Some(part) = self.locks.part(&attempt) {
             return Ok(Reply::Prepared { at: part.prepared_at });
         }
-        if let Some(reply) = self.obstacle(&steps)? {
+        let (spills, slot) = spills.unwrap_or_default();
+        let spills = match self.spills_to_prepare(&spills)? {
+            Ok(spills) => spills,
+            Err(reply) => return Ok(reply),
+        };
+        if let Some(reply) = self.obstacle(&steps, None)? {
             return Ok(reply);
         }
         let has_edits = steps.iter().any(PlacedStep::is_edit);
@@ -100,16 +107,25 @@ impl Applier<'_, '_> {
         if self.locks.part_bytes() + bytes > TRANSACTION_PARTS_BYTES_MAX {
             return Ok(Reply::Busy);
         }
-        if !rows.is_empty() {
-            self.locks.add_part(Part::store(self.transaction, attempt, rows)?);
-        }
         let at = self.transaction.timestamp();
+        if !(rows.is_empty() && spills.is_empty()) {
+            let mut part = Part::store(self.transaction, attempt, rows)?;
+            for spill in spills {
+                part.add_spill(spill.table.id, at, slot);
+                self.prepare_spill(spill, attempt, slot);
+            }
+            self.locks.add_part(part);
+        }
         Ok(if has_edits { Reply::PreparedEdits { at, changed } } else { Reply::Prepared { at } })
     }
 
     /// Returns the reason why steps cannot be applied now. Locks come before guards, because the
     /// value of a locked row may be outdated.
-    fn obstacle(&self, steps: &[PlacedStep]) -> Result<Option<Reply>, StoreError> {
+    pub(super) fn obstacle(
+        &mut self,
+        steps: &[PlacedStep],
+        own: Option<SpillId>,
+    ) -> Result<Option<Reply>, StoreError> {
         let mut tables = steps.iter().filter_map(|placed| placed.step.table());
         if let Some(table) = tables.find(|table| self.dropped.contains(table.id)) {
             return Ok(Some(Reply::TableDropped { table: table.id }));
@@ -117,6 +133,11 @@ impl Applier<'_, '_> {
         let mut claims = steps.iter().filter_map(PlacedStep::claim);
         if !self.locks.is_empty() && claims.any(|claim| self.locks.blocks(&claim)) {
             return Ok(Some(Reply::Conflict));
+        }
+        if !self.locks.spills().is_empty()
+            && let Some(reply) = self.spill_obstacle(steps, own)?
+        {
+            return Ok(Some(reply));
         }
         for PlacedStep { index, step, .. } in steps {
             if let Step::Check { table, key, expected }
@@ -253,7 +274,7 @@ impl Applier<'_, '_> {
         participants: Vec<Participant>,
         reported: Option<Vec<Changed>>,
     ) -> Result<Reply, StoreError> {
-        if let Some(reply) = self.obstacle(&steps)? {
+        if let Some(reply) = self.obstacle(&steps, None)? {
             return Ok(reply);
         }
         let changed = match evaluate(self.transaction, self.typed, &mut steps)? {
@@ -268,8 +289,9 @@ impl Applier<'_, '_> {
             let part = self.locks.part(&attempt).filter(|it| it.prepared_at == home.prepared_at);
             let Some(part) = part else { return Ok(Reply::Aborted) };
             // Once the first table is replaced, a retry may commit in another home.
-            if let Some(row) = part.rows.iter().find(|row| self.dropped.contains(row.table)) {
-                return Ok(Reply::TableDropped { table: row.table });
+            let tables = part.keys().map(|(table, _)| table).chain(part.spilled_tables());
+            if let Some(table) = { tables }.find(|table| self.dropped.contains(*table)) {
+                return Ok(Reply::TableDropped { table });
             }
             self.finish(&decision.finish(&home))?;
         }
@@ -291,6 +313,7 @@ impl Applier<'_, '_> {
     fn finish(&mut self, finish: &Finish) -> Result<(), StoreError> {
         let Some(part) = self.locks.take_part(&finish.attempt) else { return Ok(()) };
         part.delete(self.transaction);
+        self.finish_spills(finish);
         let Verdict::Commit { prepared_at, decided_at } = finish.verdict else { return Ok(()) };
         if prepared_at != part.prepared_at {
             return Ok(());

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::edit_codec::{put_changed, put_edit, take_changed, take_edit};
+use super::spills::{SpillCommand, SpillRef};
 use super::{
     Attempt, Decide, Decision, Finish, Intent, Participant, PlacedStep, Prepare, Request,
     SERVICE_ID, Verdict,
@@ -34,6 +35,8 @@ const FINISH: u8 = 4;
 const SETTLE: u8 = 5;
 const TYPED: u8 = 6;
 const LOCK_TIMEOUT: u8 = 7;
+const PREPARE_SPILLS: u8 = 8;
+const SPILL: u8 = 9;
 
 const CHECK: u8 = 1;
 const WRITE: u8 = 2;
@@ -92,6 +95,13 @@ pub(crate) fn is_cleanup(command: &Command) -> bool {
         && matches!(*command.payload, [VERSION, RESOLVE | FINISH | SETTLE, ..])
 }
 
+/// Whether a command drains a spill, and so writes far more than its size suggests.
+#[must_use]
+pub fn is_drain(command: &Command) -> bool {
+    command.service == SERVICE_ID
+        && command.payload.starts_with(&[VERSION, SPILL, SpillCommand::DRAIN_TAG])
+}
+
 /// Limits how long the leader lets a command with edits wait for locks. An earlier deadline would
 /// also limit its replication, and so leave its outcome unknown.
 #[must_use]
@@ -132,12 +142,16 @@ impl Request {
             to.put_u8(TYPED);
         }
         match self {
-            Self::Prepare(Prepare { attempt, shard, waits, steps }) => {
-                to.put_u8(PREPARE);
+            Self::Prepare(Prepare { attempt, shard, waits, steps, spills }) => {
+                to.put_u8(if spills.is_some() { PREPARE_SPILLS } else { PREPARE });
                 attempt.put(to);
                 to.put_varint(shard.get().into());
                 to.put_bool(*waits);
                 put_steps(to, steps);
+                if let Some((spills, slot)) = spills {
+                    SpillRef::put_all(to, spills);
+                    put_slot(to, *slot);
+                }
             }
             Self::Decide(Decide { attempt, shard, identity, intent }) => {
                 to.put_u8(DECIDE);
@@ -158,6 +172,10 @@ impl Request {
                 to.put_u8(SETTLE);
                 to.put_many(attempts, |to, attempt| attempt.put(to));
             }
+            Self::Spill(command) => {
+                to.put_u8(SPILL);
+                command.put(to);
+            }
         }
         out.into()
     }
@@ -175,11 +193,16 @@ impl Request {
             tag = from.take_u8()?;
         }
         let request = match tag {
-            PREPARE => Self::Prepare(Prepare {
+            PREPARE | PREPARE_SPILLS => Self::Prepare(Prepare {
                 attempt: Attempt::take(&mut from)?,
                 shard: ShardId::take(&mut from)?,
                 waits: from.take_bool()?,
                 steps: take_steps(&mut from)?,
+                spills: if tag == PREPARE_SPILLS {
+                    Some((SpillRef::take_all(&mut from)?, take_slot(&mut from)?))
+                } else {
+                    None
+                },
             }),
             DECIDE => Self::Decide(Decide {
                 attempt: Attempt::take(&mut from)?,
@@ -190,6 +213,7 @@ impl Request {
             RESOLVE => Self::Resolve(Attempt::take(&mut from)?),
             FINISH => Self::Finish(from.take_many(ATTEMPT_BYTES, take_finish)?),
             SETTLE => Self::Settle(from.take_many(ATTEMPT_BYTES, Attempt::take)?),
+            SPILL => Self::Spill(SpillCommand::take(&mut from)?),
             tag => return Err(from.unknown("transaction command", tag)),
         };
         if request.is_typed() != (first == TYPED) {
@@ -307,7 +331,7 @@ fn take_intent(from: &mut Reader) -> Result<Intent, DecodeError> {
     }
 }
 
-fn put_steps(to: &mut Writer<'_>, steps: &[PlacedStep]) {
+pub(super) fn put_steps(to: &mut Writer<'_>, steps: &[PlacedStep]) {
     let mut last = LastAction::default();
     to.put_many(steps, |to, placed| {
         to.put_varint(placed.index.into());
@@ -337,7 +361,7 @@ fn put_step(to: &mut Writer<'_>, step: &Step, last: &mut LastAction) {
     }
 }
 
-fn take_steps(from: &mut Reader) -> Result<Vec<PlacedStep>, DecodeError> {
+pub(super) fn take_steps(from: &mut Reader) -> Result<Vec<PlacedStep>, DecodeError> {
     let mut last = LastAction::default();
     from.take_many(1, |from| take_placed(from, &mut last))
 }

@@ -35,8 +35,18 @@ pub(super) fn evaluate(
     typed: &mut Enforcer,
     steps: &mut [PlacedStep],
 ) -> Result<Result<Vec<Changed>, Reply>, StoreError> {
+    evaluate_over(transaction, typed, steps, Rows::default())
+}
+
+/// Like [`evaluate`], for steps that see some rows in place of the stored ones.
+pub(super) fn evaluate_over(
+    transaction: &Transaction<'_>,
+    typed: &mut Enforcer,
+    steps: &mut [PlacedStep],
+    Rows(edited): Rows,
+) -> Result<Result<Vec<Changed>, Reply>, StoreError> {
     let commands = steps.len();
-    let mut evaluation = Evaluation::default();
+    let mut evaluation = Evaluation { edited, ..Evaluation::default() };
     if let Some(sorted) = SortedEdits::of(steps) {
         evaluation.rows_are_distinct = true;
         evaluation.rows_are_absent = sorted.are_absent(transaction);
@@ -57,6 +67,16 @@ pub(super) fn evaluate(
         return Ok(Err(Reply::RowChanged { index: UNCLAIMED }));
     }
     Ok(Ok(evaluation.changed))
+}
+
+/// Rows that a transaction has written, with `None` for a deleted one.
+#[derive(Default)]
+pub(super) struct Rows(HashMap<RowId, Option<StoredRow>>);
+
+impl Rows {
+    pub(super) fn insert(&mut self, table: TableId, key: Bytes, row: Option<StoredRow>) {
+        self.0.insert(RowId { table, key }, row);
+    }
 }
 
 #[derive(Default)]

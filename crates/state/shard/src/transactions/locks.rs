@@ -10,6 +10,7 @@ use breccia_types::{Slot, TableId, Timestamp};
 use bytes::Bytes;
 
 use super::holders::Holders;
+use super::spills::Spills;
 use super::{Attempt, Claim, Decision, LockMode};
 use crate::frozen;
 
@@ -25,6 +26,7 @@ pub struct Locks(Arc<SharedTable>);
 #[derive(Debug, Default)]
 struct SharedTable {
     has_locks: AtomicBool,
+    has_spills: AtomicBool,
     table: RwLock<LockTable>,
 }
 
@@ -39,6 +41,7 @@ pub struct LockTable {
     pub(super) mark: u64,
     pub(super) tables_with_feeds: BTreeSet<TableId>,
     pub(super) frozen: BTreeSet<TableId>,
+    pub(super) spills: Spills,
 }
 
 /// The locks and pending writes of one attempt in one shard.
@@ -48,8 +51,11 @@ pub struct Part {
     pub attempt: Attempt,
     /// The timestamp of the prepare.
     pub prepared_at: Timestamp,
-    /// Never empty. Sorted by slot, and in the client's order within a slot.
+    /// Sorted by slot, and in the client's order within a slot.
     pub(super) rows: Vec<LockedRow>,
+    /// The table of each prepared spill, and a slot of the shard that prepared it. A part without
+    /// spills has rows.
+    pub(super) spills: Vec<(TableId, Slot)>,
     pub(super) bytes: usize,
 }
 
@@ -71,6 +77,13 @@ impl Locks {
         !self.0.has_locks.load(Ordering::Acquire)
     }
 
+    /// Whether the shard has a spill. This costs one atomic load.
+    #[must_use]
+    #[inline]
+    pub fn has_spills(&self) -> bool {
+        self.0.has_spills.load(Ordering::Acquire)
+    }
+
     /// Whether a linearizable read of a row must wait.
     #[must_use]
     #[inline]
@@ -86,17 +99,23 @@ impl Locks {
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut LockTable) -> T) -> T {
         let mut table = self.0.table.write().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut table);
-        let has_locks = !table.parts.is_empty() || !table.frozen.is_empty();
+        let has_spills = !table.spills.is_empty();
+        let has_locks = has_spills || !table.parts.is_empty() || !table.frozen.is_empty();
+        self.0.has_spills.store(has_spills, Ordering::Release);
         self.0.has_locks.store(has_locks, Ordering::Release);
         result
     }
 }
 
 impl LockTable {
-    /// Whether the shard would now reject a command with this claim.
+    /// Whether a command with this claim must wait for a part or a freeze. A prepared spill counts
+    /// as a write to every row of its table.
     #[must_use]
     pub fn blocks(&self, claim: &Claim) -> bool {
+        let (Claim::Row { table, .. } | Claim::Range { table, .. } | Claim::Slot { table, .. }) =
+            claim;
         frozen::blocks(&self.frozen, claim)
+            || self.has_prepared_spill(*table, Timestamp::MAX)
             || self.holders.block(claim, &Holders::default(), &self.tables_with_feeds)
     }
 
@@ -104,6 +123,20 @@ impl LockTable {
     #[must_use]
     pub fn has_pending_write(&self, table: TableId, key: &[u8]) -> bool {
         self.holders.of_row(table, key).exclude(LockMode::Read)
+            || self.has_prepared_spill(table, Timestamp::MAX)
+    }
+
+    /// Whether a spill that may write to a table was prepared before `until`, and is not finished.
+    #[must_use]
+    pub fn has_prepared_spill(&self, table: TableId, until: Timestamp) -> bool {
+        let mut spills = self.spills.on(table).filter(|spill| spill.attempt().is_some());
+        spills.any(|spill| spill.prepared_at() < Some(until))
+    }
+
+    /// Returns the spills.
+    #[must_use]
+    pub const fn spills(&self) -> &Spills {
+        &self.spills
     }
 
     /// Whether a part has a write for a row in a range.
@@ -111,6 +144,7 @@ impl LockTable {
     pub fn has_pending_writes(&self, table: TableId, keys: &KeyRange) -> bool {
         let from = keys.from.as_ref().map_or(&keys.prefix, |from| from.max(&keys.prefix));
         self.holders.has_write(table, from, |key| keys.contains(key))
+            || self.has_prepared_spill(table, Timestamp::MAX)
     }
 
     /// Whether a part that was prepared before `until` has a write for these keys in one of these tables.
@@ -119,7 +153,7 @@ impl LockTable {
         let mut rows = self.parts().filter(|it| it.prepared_at < until).flat_map(|it| &it.rows);
         rows.any(|row| {
             row.write.is_some() && tables.contains(&row.table) && keys.contains(&row.key)
-        })
+        }) || tables.iter().any(|table| self.has_prepared_spill(*table, until))
     }
 
     /// Returns the mode that a claim has in effect: a merge is exclusive in a table with a feed.
@@ -164,10 +198,17 @@ impl LockTable {
 }
 
 impl Part {
-    /// Returns the lowest slot in which the part has a row.
+    /// Returns a slot that the part's participant lists. If the part has no rows and its shard has
+    /// been split, that slot may belong to the other child.
     #[must_use]
     pub fn slot(&self) -> Slot {
-        self.rows.first().map(|row| row.slot).unwrap_or_default()
+        let of_spill = self.spills.first().map(|(_, slot)| *slot);
+        self.rows.first().map(|row| row.slot).or(of_spill).unwrap_or_default()
+    }
+
+    /// Returns the tables of the part's spills.
+    pub fn spilled_tables(&self) -> impl ExactSizeIterator<Item = TableId> {
+        self.spills.iter().map(|(table, _)| *table)
     }
 
     /// Returns each pending write with its table and key.

@@ -10,6 +10,7 @@ use breccia_types::transaction::Step;
 use breccia_types::{NodeId, ShardId, Slot, TableId, Timestamp, Violation};
 
 use super::Identity;
+use super::spills::{Round, SpillCommand, SpillRef};
 use crate::kv;
 
 /// Identifies one attempt to commit a transaction. Attempts sort by their expiry.
@@ -60,6 +61,8 @@ pub enum Request {
     Finish(Vec<Finish>),
     /// Tells the home that all parts of these attempts are finished. The reply is [`Reply::Done`].
     Settle(Vec<Attempt>),
+    /// Changes a spill.
+    Spill(SpillCommand),
 }
 
 /// Checks guards, and stores locks and pending writes.
@@ -72,8 +75,10 @@ pub struct Prepare {
     /// Whether a locked row causes `Rejected::Locked`, so that the leader queues the command,
     /// instead of [`Reply::Conflict`].
     pub waits: bool,
-    /// At least one step, in the client's order.
+    /// The steps in the client's order. There must be some, unless there are spills.
     pub steps: Vec<PlacedStep>,
+    /// The spills that become part of the attempt, with a slot of the shard.
+    pub spills: Option<(Vec<SpillRef>, Slot)>,
 }
 
 /// Ends an attempt. Must go to the shard that has the home slot.
@@ -269,6 +274,8 @@ pub enum Reply {
         /// The size at which the shard stopped.
         bytes: usize,
     },
+    /// Some writes of a spill remain to be drained.
+    Draining,
 }
 
 impl Request {
@@ -292,6 +299,7 @@ impl Request {
         match self {
             Self::Prepare(prepare) => prepare.waits,
             Self::Decide(decide) => decide.is_single_shard(),
+            Self::Spill(SpillCommand::Write(_)) => true,
             _ => false,
         }
     }
@@ -301,6 +309,7 @@ impl Request {
     pub fn steps(&self) -> &[PlacedStep] {
         match self {
             Self::Prepare(Prepare { steps, .. })
+            | Self::Spill(SpillCommand::Write(Round { steps, .. }))
             | Self::Decide(Decide { intent: Intent::Commit { steps, .. }, .. }) => steps,
             _ => &[],
         }
@@ -337,6 +346,11 @@ impl Request {
 
     /// Whether the command may run when the disk is full.
     pub(crate) fn frees_space(&self) -> bool {
+        if let Self::Spill(SpillCommand::Write(_) | SpillCommand::Drain(_))
+        | Self::Prepare(Prepare { spills: Some(_), .. }) = self
+        {
+            return false;
+        }
         self.steps().iter().all(|placed| match &placed.step {
             // Clients send this for a row that they have read and deleted.
             Step::Write(KvWrite::CompareAndSet { table, new: None, .. }) => {

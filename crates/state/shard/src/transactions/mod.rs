@@ -22,6 +22,7 @@ mod locks;
 mod messages;
 mod records;
 mod reply_codec;
+pub mod spills;
 mod working;
 
 use breccia_types::ServiceId;
@@ -30,7 +31,7 @@ pub(crate) use apply::Applier;
 pub(crate) use claims::claims_of_write;
 pub use claims::{Claim, LockMode};
 pub(crate) use codec::is_cleanup;
-pub use codec::{Identity, lock_timeout_of, with_lock_timeout};
+pub use codec::{Identity, is_drain, lock_timeout_of, with_lock_timeout};
 pub use locks::{LockTable, Locks, Part};
 pub use messages::{
     Attempt, Decide, Decision, Finish, Intent, Participant, PlacedStep, Prepare, Reply, Request,
@@ -42,6 +43,9 @@ pub(crate) use working::{LockChanges, WorkingLocks};
 
 /// The id of this service in log entries.
 pub const SERVICE_ID: ServiceId = ServiceId::new(11);
+
+/// The position of the guard that a command fails if it lacks the locks on its rows.
+pub const UNLOCKED: u32 = u32::MAX - 1;
 
 #[cfg(test)]
 mod tests;

@@ -30,6 +30,7 @@ use super::codec::{
     ATTEMPT_BYTES, HEAD_BYTES, STEP_BYTES, put_slot, put_time, take_slot, take_time,
 };
 use super::locks::LockedRow;
+use super::spills::{SpillState, Spills};
 use super::{Attempt, Decision, LockMode, LockTable, Part, Reply};
 use crate::changes::Feeds;
 use crate::kv::codec::{put_write, take_row_write};
@@ -102,7 +103,8 @@ impl LockTable {
         let transaction = Transaction::new(shard);
         let tables_with_feeds = Feeds::of(&transaction)?.tables().collect();
         let frozen = crate::frozen::installed(&transaction)?;
-        let mut table = Self { tables_with_feeds, frozen, ..Self::default() };
+        let spills = Spills::read(shard)?;
+        let mut table = Self { tables_with_feeds, frozen, spills, ..Self::default() };
         let Some(Summary { mark, floor }) = Summary::read(shard)? else { return Ok(table) };
         table.mark = mark;
         scan(&transaction, DECISION, floor, |key, value| {
@@ -111,7 +113,14 @@ impl LockTable {
             }
             Ok(())
         })?;
-        for (attempt, part) in read_parts(&transaction, floor)? {
+        let mut parts = read_parts(&transaction, floor)?;
+        for spill in table.spills.iter() {
+            if let SpillState::Prepared { attempt, at, slot } = spill.state {
+                let part = parts.entry(attempt).or_insert_with(|| Part::empty(attempt));
+                part.add_spill(spill.table.id, at, slot);
+            }
+        }
+        for (attempt, part) in parts {
             table.holders.lock(&part);
             table.part_bytes += part.bytes;
             table.parts.insert(attempt, Arc::new(part));
@@ -181,7 +190,15 @@ fn scan(
 
 impl Part {
     const fn empty(attempt: Attempt) -> Self {
-        Self { attempt, prepared_at: Timestamp::MIN, rows: Vec::new(), bytes: 0 }
+        let prepared_at = Timestamp::MIN;
+        Self { attempt, prepared_at, rows: Vec::new(), spills: Vec::new(), bytes: 0 }
+    }
+
+    /// Notes a prepared spill, whose own record stores that it belongs to this part.
+    pub(super) fn add_spill(&mut self, table: TableId, prepared_at: Timestamp, slot: Slot) {
+        self.prepared_at = prepared_at;
+        self.spills.push((table, slot));
+        self.spills.sort_unstable();
     }
 
     /// Stores a part. The result is decoded from the stored bytes, so that it does not keep the
@@ -312,14 +329,14 @@ fn raw_key(kind: u8, attempt: &Attempt) -> Vec<u8> {
     raw
 }
 
-fn encode(extra_bytes: usize, put: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
+pub(super) fn encode(extra_bytes: usize, put: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut value = Vec::with_capacity(HEAD_BYTES + extra_bytes);
     value.push(VERSION);
     put(&mut Writer::new(&mut value));
     value
 }
 
-fn decode<T>(
+pub(super) fn decode<T>(
     value: Bytes,
     take: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
 ) -> Result<T, StoreError> {

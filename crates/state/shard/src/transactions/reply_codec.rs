@@ -24,6 +24,7 @@ const VIOLATED: u8 = 13;
 const ROW_CHANGED: u8 = 14;
 const SCHEMA_CHANGED: u8 = 15;
 const TOO_LARGE: u8 = 16;
+const DRAINING: u8 = 17;
 
 impl Reply {
     /// Encodes the reply.
@@ -43,6 +44,7 @@ impl Reply {
             }
             Self::GuardFailed { index } => put_tagged(to, GUARD_FAILED, *index),
             Self::Conflict => to.put_u8(CONFLICT),
+            Self::Draining => to.put_u8(DRAINING),
             Self::Busy => to.put_u8(BUSY),
             Self::TableDropped { table } => put_tagged(to, TABLE_DROPPED, table.get()),
             Self::Moved => to.put_u8(MOVED),
@@ -88,6 +90,7 @@ impl Reply {
             COMMITTED => Self::Committed(Decision::take(&mut from)?),
             GUARD_FAILED => Self::GuardFailed { index: from.take_number()? },
             CONFLICT => Self::Conflict,
+            DRAINING => Self::Draining,
             BUSY => Self::Busy,
             TABLE_DROPPED => Self::TableDropped { table: TableId::new(from.take_number()?) },
             MOVED => Self::Moved,

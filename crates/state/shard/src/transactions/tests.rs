@@ -4,6 +4,7 @@ mod decisions;
 mod edits;
 mod formats;
 mod locking;
+mod spills;
 mod tables;
 
 use std::ops::RangeInclusive;
@@ -157,7 +158,13 @@ fn placed(steps: &[Step]) -> Vec<PlacedStep> {
 
 fn prepare(id: u64, steps: &[Step]) -> Request {
     let steps = placed(steps);
-    Request::Prepare(Prepare { attempt: attempt(id), shard: SHARD, waits: false, steps })
+    Request::Prepare(Prepare {
+        attempt: attempt(id),
+        shard: SHARD,
+        waits: false,
+        steps,
+        spills: None,
+    })
 }
 
 fn decide(id: u64, intent: Intent) -> Request {

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use breccia_store::Transaction;
+use breccia_store::{StoreError, Transaction};
 use breccia_types::{TableId, Timestamp};
 
 use super::holders::{Holders, effective_mode};
 use super::records::Summary;
+use super::spills::Spills;
 use super::{Attempt, Claim, Decision, LockMode, LockTable, Part};
 use crate::frozen;
 
@@ -27,6 +28,7 @@ pub(crate) struct LockChanges {
     mark: u64,
     tables_with_feeds: Option<BTreeSet<TableId>>,
     frozen: Option<BTreeSet<TableId>>,
+    spills: Option<Spills>,
 }
 
 impl<'l> WorkingLocks<'l> {
@@ -37,12 +39,26 @@ impl<'l> WorkingLocks<'l> {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.changes.part_bytes == 0 && self.frozen().is_empty()
+        self.changes.part_bytes == 0 && self.frozen().is_empty() && self.spills().is_empty()
     }
 
     pub(crate) fn blocks(&self, claim: &Claim) -> bool {
         frozen::blocks(self.frozen(), claim)
             || self.base.holders.block(claim, &self.changes.holders, self.tables_with_feeds())
+    }
+
+    /// Whether a command outside transactions must be rejected for a lock.
+    pub(crate) fn hold_back(
+        &self,
+        claims: &[Claim],
+        transaction: &Transaction<'_>,
+    ) -> Result<bool, StoreError> {
+        for claim in claims {
+            if self.blocks(claim) || self.spills().block(claim, &|raw| transaction.get_raw(raw))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(super) fn effective_mode(&self, table: TableId, mode: LockMode) -> LockMode {
@@ -65,12 +81,30 @@ impl<'l> WorkingLocks<'l> {
         self.changes.frozen = Some(tables);
     }
 
-    /// Whether a table is frozen, and no part has a write for it.
+    pub(super) fn is_frozen(&self, table: TableId) -> bool {
+        self.frozen().contains(&table)
+    }
+
+    /// Whether a table is frozen, and no transaction that may commit has a write for it.
     pub(crate) fn is_final(&self, table: TableId) -> bool {
+        let mut rows = self.parts().flat_map(|part| &part.rows);
+        self.is_frozen(table)
+            && !rows.any(|row| row.table == table && row.write.is_some())
+            && self.spills().on(table).all(|spill| spill.prepared_at().is_none())
+    }
+
+    pub(crate) fn spills(&self) -> &Spills {
+        self.changes.spills.as_ref().unwrap_or(&self.base.spills)
+    }
+
+    pub(super) fn spills_mut(&mut self) -> &mut Spills {
+        self.changes.spills.get_or_insert_with(|| self.base.spills.clone())
+    }
+
+    /// Lists the parts, some of them twice.
+    pub(super) fn parts(&self) -> impl Iterator<Item = &Arc<Part>> {
         let attempts = self.base.parts.keys().chain(self.changes.parts.keys());
-        let mut rows =
-            attempts.filter_map(|attempt| self.part(attempt)).flat_map(|part| &part.rows);
-        self.frozen().contains(&table) && !rows.any(|row| row.table == table && row.write.is_some())
+        attempts.filter_map(|attempt| self.part(attempt))
     }
 
     pub(super) const fn part_bytes(&self) -> usize {
@@ -114,7 +148,7 @@ impl<'l> WorkingLocks<'l> {
         let Self { base, changes } = self;
         if changes.parts.is_empty() && changes.decisions.is_empty() {
             let has_rules = changes.tables_with_feeds.is_some() || changes.frozen.is_some();
-            return has_rules.then_some(changes);
+            return (has_rules || changes.spills.is_some()).then_some(changes);
         }
         let floor = earliest_expiry(&base.parts, &changes.parts)
             .min(earliest_expiry(&base.decisions, &changes.decisions));
@@ -130,6 +164,9 @@ impl LockChanges {
         table.holders.absorb(self.holders);
         table.part_bytes = self.part_bytes;
         table.mark = self.mark;
+        if let Some(spills) = self.spills {
+            table.spills = spills;
+        }
         if let Some(tables) = self.frozen {
             table.frozen = tables;
         }

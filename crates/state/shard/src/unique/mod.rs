@@ -103,7 +103,9 @@ impl EntryId {
         [[VERSION].as_slice(), &table, &constraint, &self.value.digest].concat().into()
     }
 
-    fn parse(key: &[u8]) -> Option<Self> {
+    /// Reads the key of an entry.
+    #[must_use]
+    pub fn parse(key: &[u8]) -> Option<Self> {
         let (table, rest) = key.strip_prefix(&[VERSION])?.split_first_chunk::<4>()?;
         let (constraint, digest) = rest.split_first_chunk::<4>()?;
         let constraint = u32::from_be_bytes(*constraint);

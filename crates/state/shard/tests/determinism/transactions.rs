@@ -63,7 +63,8 @@ fn event() -> impl Strategy<Value = Event> {
         2 => prop::collection::vec(attempt(), 1..3).prop_map(Request::Settle),
     ];
     let id = prop::option::of((5..15_u8).prop_map(|id| RequestId::new([id; 16])));
-    let prepare = |(attempt, waits, steps)| Prepare { attempt, shard: SHARD, waits, steps };
+    let prepare =
+        |(attempt, waits, steps)| Prepare { attempt, shard: SHARD, waits, steps, spills: None };
     prop_oneof![
         6 => command().prop_filter("known", |it| services().know(it)).prop_map(Event::Command),
         3 => (request, id).prop_map(|(request, id)| Event::Command(request.command(id))),

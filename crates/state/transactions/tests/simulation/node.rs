@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use breccia_ring::Placement;
 use breccia_shard::transactions::{Attempt, Identity};
-use breccia_transactions::{Cluster, Transaction, commit};
+use breccia_transactions::{Cluster, Spilled, Transaction, commit};
 use breccia_types::transaction::Committed;
 use breccia_types::{Command, NodeId, RequestId, ShardId, Timestamp};
 use futures::channel::oneshot;
@@ -59,6 +59,7 @@ impl Node {
                 timeout,
                 lock_timeout: None,
                 validator: None,
+                spilled: Spilled::default(),
             }
         });
         statements::plan(&self.world(), call, &mut transaction);

@@ -5,6 +5,7 @@ mod columns;
 mod histories;
 mod jobs;
 mod journal;
+mod large;
 mod lists;
 mod postgres;
 mod session;
@@ -24,6 +25,7 @@ use tokio::task::JoinSet;
 use self::bulk::Bulk;
 use self::columns::Columns;
 use self::jobs::Jobs;
+use self::large::Large;
 use self::lists::{COMMITS_MIN, LEVELS, Level};
 use self::shared::{Check, Shared};
 use self::transfers::Transfers;
@@ -43,6 +45,7 @@ pub(crate) struct Statements {
     bulk: Arc<Bulk>,
     transfers: Arc<Transfers>,
     jobs: Arc<Jobs>,
+    large: Arc<Large>,
     running: JoinSet<()>,
 }
 
@@ -55,13 +58,15 @@ impl Statements {
         let registers = histories::Registers::create(Arc::clone(&shared)).await?;
         let transfers = Arc::new(Transfers::create(Arc::clone(&shared)).await?);
         let jobs = Arc::new(Jobs::create(Arc::clone(&shared)).await?);
+        let large = Arc::new(Large::create(Arc::clone(&shared)).await?);
         let handles = unique::Handles::create(Arc::clone(&shared)).await?;
         for level in LEVELS {
             level.create_table(&shared).await?;
         }
         let mut seeds = StdRng::seed_from_u64(config.workload.seed ^ 50);
         let mut random = || StdRng::seed_from_u64(seeds.random());
-        let mut started = Self { shared, columns, bulk, transfers, jobs, running: JoinSet::new() };
+        let running = JoinSet::new();
+        let mut started = Self { shared, columns, bulk, transfers, jobs, large, running };
         for (number, writer) in (0..).zip(WRITERS) {
             started.spawn(writer.run(number, Arc::clone(&started.columns), random()));
         }
@@ -81,6 +86,8 @@ impl Statements {
         for _ in 0..jobs::WORKERS {
             started.spawn(Arc::clone(&started.jobs).run(random()));
         }
+        started.spawn(Arc::clone(&started.large).run(random()));
+        started.spawn(Arc::clone(&started.large).run_audits(random()));
         Ok(started)
     }
 
@@ -128,6 +135,7 @@ impl Statements {
         self.columns.audit().await?;
         self.transfers.audit().await?;
         self.jobs.audit().await?;
+        self.large.audit().await?;
         self.bulk.audit_group().await
     }
 
@@ -161,6 +169,7 @@ fn recurring() -> impl Iterator<Item = Check> {
         .chain(others)
         .chain(transfers::RECURRING)
         .chain([jobs::WORKED])
+        .chain(large::RECURRING)
         .chain(unique::RECURRING)
         .chain(LEVELS.into_iter().flat_map(Level::recurring))
 }
@@ -174,6 +183,7 @@ fn required() -> impl Iterator<Item = Check> {
         .chain(histories::CHECKS)
         .chain(transfers::RECURRING)
         .chain([jobs::WORKED])
+        .chain(large::RECURRING)
         .chain(transfers::OCCASIONAL)
         .chain(unique::RECURRING)
         .chain(unique::OCCASIONAL)

@@ -83,7 +83,13 @@ fn guards_and_merges_share_locks_and_only_commands_that_may_wait_are_queued() {
     let steps = [Step::Write(swap("a", Some("wrong"), None))];
     assert_eq!(replica.send(&prepare(3, &steps)), Reply::Conflict);
     assert_eq!(replica.send(&commit_across(4, &steps)), Reply::Conflict);
-    let waiting = Prepare { attempt: attempt(5), shard: SHARD, waits: true, steps: placed(&steps) };
+    let waiting = Prepare {
+        attempt: attempt(5),
+        shard: SHARD,
+        waits: true,
+        steps: placed(&steps),
+        spills: None,
+    };
     for request in [Request::Prepare(waiting), commit_alone(6, &steps)] {
         assert_eq!(replica.try_send(&request, ID), Err(Rejected::Locked { service: SERVICE_ID }));
     }
