@@ -29,6 +29,8 @@ use crate::{Request, Statements, Transaction};
 /// The number of candidates that `skip locked` reads at first, and the factor for each further try.
 const WINDOW_MIN: usize = 16;
 const WINDOW_GROWTH: usize = 4;
+/// A window that stands for no limit.
+const WINDOW_MAX: usize = 1 << 40;
 
 /// After many skipped rows, a call requests further ones, which it may have to release again.
 const SKIPS_PER_SPARE: usize = 16;
@@ -149,7 +151,14 @@ impl<'a> Search<'a> {
         let mut window = WINDOW_MIN;
         let (mut rows, offset) = loop {
             let memory = self.request.account.reservation();
-            let candidates = self.candidates(window, &memory).await?;
+            let parameters = self.parameters(window)?;
+            let candidates = match collect(self.candidates(&parameters).await?, &memory).await {
+                Err(error) if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED && self.skips() => {
+                    drop(memory);
+                    break Box::pin(self.skip_many()).await?;
+                }
+                result => result?,
+            };
             let is_cut = self.query.leaves_limit && candidates.len() >= window;
             let (limit, offset) = self.counts(candidates.first())?;
             let wanted = limit.saturating_add(offset);
@@ -160,7 +169,8 @@ impl<'a> Search<'a> {
                     None => continue,
                 }
             }
-            window = window.max(wanted.min(TRANSACTION_COMMANDS_MAX)).saturating_mul(WINDOW_GROWTH);
+            window = window.max(wanted).saturating_mul(WINDOW_GROWTH);
+            window = window.min(TRANSACTION_COMMANDS_MAX + 1);
         };
         let mut kept = HashSet::<(TableId, Bytes)>::new();
         for row in &rows {
@@ -175,16 +185,45 @@ impl<'a> Search<'a> {
         Ok(rows)
     }
 
-    async fn candidates(&self, window: usize, memory: &Reservation) -> Result<Rows> {
-        let mut parameters = Arc::clone(self.request.parameters);
-        if self.query.leaves_limit {
-            let window = window.min(TRANSACTION_COMMANDS_MAX + 1);
-            let window = Value::Int(window.try_into().map_err(Error::internal)?);
-            parameters = parameters.iter().cloned().chain([window]).collect();
+    /// Works through more candidates than fit in memory. Returns the locked ones, and the offset.
+    async fn skip_many(&self) -> Result<(Rows, usize)> {
+        let memory = self.request.account.reservation();
+        let parameters = self.parameters(WINDOW_MAX)?;
+        let mut batches = self.candidates(&parameters).await?;
+        let mut rows = Vec::new();
+        let mut offset = 0;
+        let mut wanted = usize::MAX;
+        while rows.len() < wanted
+            && let Some(batch) = batches.try_next().await?
+        {
+            if let Some(first) = batch.first() {
+                let (limit, skipped) = self.counts(Some(first))?;
+                offset = skipped;
+                wanted = limit.saturating_add(offset);
+            }
+            let locked = self.lock(batch, wanted - rows.len()).await?.unwrap_or_default();
+            append(&mut rows, locked, &memory).await?;
         }
-        let request = Request { parameters: &parameters, ..self.request };
-        let skips = self.query.locking.tables.iter().all(|it| it.patience == Patience::Skip);
-        collect(self.statements.read(&self.query.candidates, request, skips).await?, memory).await
+        Ok((rows, offset))
+    }
+
+    fn skips(&self) -> bool {
+        self.query.locking.tables.iter().all(|it| it.patience == Patience::Skip)
+    }
+
+    /// Returns the parameters of the query for candidates.
+    fn parameters(&self, window: usize) -> Result<Arc<[Value]>> {
+        let given = self.request.parameters;
+        if !self.query.leaves_limit {
+            return Ok(Arc::clone(given));
+        }
+        let window = Value::Int(window.try_into().map_err(Error::internal)?);
+        Ok(given.iter().cloned().chain([window]).collect())
+    }
+
+    async fn candidates<'p>(&'p self, parameters: &'p Arc<[Value]>) -> Result<Batches<'p>> {
+        let request = Request { parameters, ..self.request };
+        self.statements.read(&self.query.candidates, request, self.skips()).await
     }
 
     /// Returns the limit and the offset that are left to apply.
@@ -296,13 +335,15 @@ impl<'a> Search<'a> {
 
 async fn collect(mut batches: Batches<'_>, memory: &Reservation) -> Result<Rows> {
     let mut rows = Vec::new();
-    while let Some(mut batch) = batches.try_next().await? {
-        grow(memory, batch.iter().map(|row| row_bytes(row)).sum()).await?;
-        check_result(memory.bytes())?;
-        rows.append(&mut batch);
-        if rows.len() > TRANSACTION_COMMANDS_MAX {
-            return Err(outgrown());
-        }
+    while let Some(batch) = batches.try_next().await? {
+        append(&mut rows, batch, memory).await?;
     }
     Ok(rows)
+}
+
+async fn append(rows: &mut Rows, mut more: Rows, memory: &Reservation) -> Result<()> {
+    grow(memory, more.iter().map(|row| row_bytes(row)).sum()).await?;
+    check_result(memory.bytes())?;
+    rows.append(&mut more);
+    if rows.len() > TRANSACTION_COMMANDS_MAX { Err(outgrown()) } else { Ok(()) }
 }

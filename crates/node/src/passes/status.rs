@@ -21,7 +21,7 @@ const SHARDS_AT_ONCE: usize = 64;
 /// How long the shards may take to report their progress.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The reason of a job that a lock holds up.
-pub(super) const WAITING_FOR_LOCK: &str = "it is waiting for a prepared transaction";
+pub(super) const WAITING_FOR_LOCK: &str = "it is waiting for a transaction";
 
 /// A pass, with the progress of its current phase. The counts of rows are 0 for a caller who may
 /// not read the whole table, except in that caller's own update or deletion.

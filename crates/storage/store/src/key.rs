@@ -141,6 +141,14 @@ pub fn split_version(raw: &[u8]) -> Option<(&[u8], Timestamp)> {
     Some((shared, restored(u64::from_be_bytes(*instant))))
 }
 
+/// Cuts a position in a versioned table off before its timestamp, so that it precedes all versions
+/// of its row.
+#[must_use]
+pub fn before_versions(raw: &[u8]) -> &[u8] {
+    let mut pairs = raw.windows(TERMINATOR.len()).enumerate().skip(TABLE_BYTES);
+    pairs.find(|(_, pair)| *pair == TERMINATOR).and_then(|(at, _)| raw.get(..at)).unwrap_or(raw)
+}
+
 /// Decodes a row's key from the common prefix of its versions. Returns `None` if it is malformed.
 #[must_use]
 pub fn key_of_versions(shared: &[u8]) -> Option<Vec<u8>> {

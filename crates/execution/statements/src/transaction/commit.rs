@@ -222,6 +222,9 @@ impl Transaction {
             Err(error) => error,
         };
         Err(match error {
+            RequestError::GuardFailed { .. } if self.has_outdated_spill() => {
+                conflict("a concurrent change to a table")
+            }
             RequestError::GuardFailed { .. } if snapshot.is_some() => {
                 conflict("a concurrent update")
             }

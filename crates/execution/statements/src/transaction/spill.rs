@@ -119,7 +119,11 @@ impl Transaction {
         }
         self.reserve_copies(rounds.iter().flat_map(|round| &round.steps)).await?;
         for round in rounds {
-            self.node.transactions().spill(&self.locks, round).await.map_err(failed_spill)?;
+            self.node
+                .transactions()
+                .spill(&self.locks, round)
+                .await
+                .map_err(|it| self.failed_spill(it))?;
         }
         self.clear_log(table);
         let is_spilled = |of, key: &Bytes, stamp| {
@@ -143,21 +147,29 @@ impl Transaction {
     }
 
     pub(super) fn check_spills(&self) -> Result<()> {
-        self.locks.check_spills().map_err(failed_spill)
+        self.locks.check_spills().map_err(|error| self.failed_spill(error))
     }
-}
 
-fn failed_spill(error: RequestError) -> Error {
-    match error {
-        RequestError::GuardFailed { .. } => conflict("a failover or the expiry of a row"),
-        RequestError::TableDropped { .. } | RequestError::SchemaChanged { .. } => {
-            conflict("a concurrent change to a table")
+    /// Whether a spilled table has another schema now. Such a change discards the spill.
+    pub(super) fn has_outdated_spill(&self) -> bool {
+        let revision_of = |id| self.node.catalog().schema_of(id).map(|it| it.revision);
+        self.buffer.lock().spilled.iter().any(|(id, it)| it.revision != revision_of(*id))
+    }
+
+    fn failed_spill(&self, error: RequestError) -> Error {
+        match error {
+            RequestError::GuardFailed { .. } if !self.has_outdated_spill() => {
+                conflict("a failover or the expiry of a row")
+            }
+            RequestError::GuardFailed { .. }
+            | RequestError::TableDropped { .. }
+            | RequestError::SchemaChanged { .. } => conflict("a concurrent change to a table"),
+            RequestError::TransactionTooLarge { .. } => {
+                let message = "a row has changed under too many savepoints";
+                Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                    .with_hint("Release the savepoints that are no longer needed.")
+            }
+            error => definite(error),
         }
-        RequestError::TransactionTooLarge { .. } => {
-            let message = "a row has changed under too many savepoints";
-            Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-                .with_hint("Release the savepoints that are no longer needed.")
-        }
-        error => definite(error),
     }
 }

@@ -144,6 +144,11 @@ async fn many_narrow_rows_are_written_atomically_and_draw_each_identity_once() {
         update t set n = n + 99000 => error 23514
         select max(n), count(*) from t => 101000|101000";
     script(&client, lines).await;
+    let open = client.begin(ReadCommitted);
+    script(&open, "delete from t where id <= 100900").await;
+    let claim = "select id from t order by id limit 2 offset 1 for update skip locked";
+    script(&client, &format!("{claim} => 100902; 100903")).await;
+    drop(open);
     until_no_spills(&client.node).await;
     assert!(client.node.request_memory().usage().reserved_bytes < 1 << 20);
 }

@@ -235,7 +235,7 @@ fn the_limits_of_writes_and_schemas_are_those_of_the_code() {
     );
     let code = [
         (
-            "rows of one `values` list; rows that a transaction locks without writing them",
+            "rows of a `values` list or a locking query; rows that a transaction only locks",
             statement,
         ),
         ("rows that a write or a locking query returns", size(RESULT_BYTES_MAX)),

@@ -158,10 +158,7 @@ impl Layer<'_> {
         let mut stored = bounds.clone();
         if table != INDEX_ENTRIES_TABLE_ID {
             spill.covers(table).then_some(())?;
-            // The record of a versioned row sorts before the version that it stands for.
-            if spill.table_ref(table).kind == RowKind::Versioned {
-                stored.lower = key::row(table, &[]);
-            }
+            stored.lower = first_record(spill, &bounds.lower).to_vec();
             if let SpillState::Committed { cursor, .. } = &spill.state {
                 stored.lower = stored.lower.max(cursor.clone());
             }
@@ -212,14 +209,10 @@ impl Changes for LayerChanges<'_> {
             None if is_forward => lower,
             None => upper,
         };
-        let target = self.spill.id.key_of(target);
-        if is_forward && self.spill.table.kind != RowKind::Versioned {
-            self.records.seek(&target);
+        if is_forward {
+            self.records.seek(&self.spill.id.key_of(first_record(self.spill, target)));
         } else {
-            self.records.seek_for_prev(&target);
-            if is_forward && self.records.item().is_none() && self.records.status().is_ok() {
-                self.records.seek_to_first();
-            }
+            self.records.seek_for_prev(&self.spill.id.key_of(target));
         }
         self.settle(key, is_forward);
     }
@@ -240,6 +233,14 @@ impl Changes for LayerChanges<'_> {
     fn status(&self) -> Result<(), StoreError> {
         self.error.clone().map_or_else(|| self.records.status(), Err)
     }
+}
+
+/// Returns the raw key from which records can stand for writes from `raw` on. The record of a
+/// versioned row sorts before its version.
+fn first_record<'r>(spill: &Spill, raw: &'r [u8]) -> &'r [u8] {
+    let is_versioned =
+        spill.table.kind == RowKind::Versioned && key::table_of(raw) == Some(spill.table.id);
+    if is_versioned { key::before_versions(raw) } else { raw }
 }
 
 /// The raw key of a write, and its stored value unless it deletes that key.
