@@ -146,8 +146,8 @@ async fn many_narrow_rows_are_written_atomically_and_draw_each_identity_once() {
     script(&client, lines).await;
     let open = client.begin(ReadCommitted);
     script(&open, "delete from t where id <= 100900").await;
-    let claim = "select id from t order by id limit 2 offset 1 for update skip locked";
-    script(&client, &format!("{claim} => 100902; 100903")).await;
+    let claim = "select id from t order by id limit 90000 offset 1 for update skip locked";
+    script(&client, &format!("select count(*), min(id) from ({claim}) free => 99|100902")).await;
     drop(open);
     until_no_spills(&client.node).await;
     assert!(client.node.request_memory().usage().reserved_bytes < 1 << 20);
