@@ -8,17 +8,16 @@ use std::time::Duration;
 use breccia_shard::transactions::{LockTable, Part, Verdict};
 use breccia_transactions::{Cluster, finish, resolve, settle};
 use breccia_types::{RequestError, ShardId, Slot, TableId};
-use futures::future::{BoxFuture, FutureExt, try_join_all};
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::future::{BoxFuture, FutureExt, join, try_join_all};
+use futures::stream::{self, FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::NodeCluster;
-use super::schedule::{Record, Schedule};
+use super::schedule::{Record, SETTLE_PAUSE, Schedule};
 
-/// The pause between two rounds while there are transactions. Each round sends at most one command
-/// to each home to settle them.
+/// The pause between two rounds while there are transactions.
 const ACTIVE_PAUSE: Duration = Duration::from_millis(100);
 /// The pause between two rounds otherwise. Such a round reads only a few words for each shard.
 const IDLE_PAUSE: Duration = Duration::from_millis(250);
@@ -77,20 +76,26 @@ impl Resolver {
                 }
             }
         };
-        stop.run_until_cancelled(rounds).await;
+        stop.run_until_cancelled(join(rounds, self.settle_finished())).await;
+    }
+
+    /// Sends one command to each home for all transactions that were finished during a pause.
+    async fn settle_finished(&self) {
+        let cluster = self.cluster.as_ref();
+        let finished = stream::repeat(()).then(async |()| {
+            sleep(SETTLE_PAUSE).await;
+            std::mem::take(&mut *cluster.unsettled.lock())
+        });
+        // After a failure, the leader of the home finds the decisions still open.
+        let settling = |batch| settle(cluster, batch, cluster.elapsed() + TIMEOUT_MIN).map(drop);
+        finished.for_each_concurrent(None, settling).await;
     }
 
     /// Starts the work that is due, and returns the pause before the next round.
     fn start_round<'a>(&'a self, running: &FuturesUnordered<BoxFuture<'a, ()>>) -> Duration {
         let cluster = self.cluster.as_ref();
         let records = self.records();
-        let finished = std::mem::take(&mut *cluster.unsettled.lock());
-        let is_idle = records.is_empty() && finished.is_empty();
-        if !finished.is_empty() {
-            // After a failure, the leader of the home finds the decisions still open.
-            let deadline = cluster.elapsed() + TIMEOUT_MIN;
-            running.push(settle(cluster, finished, deadline).map(drop).boxed());
-        }
+        let is_idle = records.is_empty();
         let now = Instant::now();
         let mut schedule = self.state.schedule.lock();
         schedule.observe(records, now);

@@ -12,6 +12,9 @@ use tokio::time::Instant;
 
 /// How long a record is left to its coordinator.
 const GRACE: Duration = Duration::from_secs(1);
+/// The time for which a coordinator collects finished transactions before it settles them. Their
+/// decisions get that much more grace.
+pub(super) const SETTLE_PAUSE: Duration = Duration::from_millis(500);
 /// The pause after a resolution that has not removed its record.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// The most concurrent resolutions of one kind for each home. With a limit for the whole node, one
@@ -62,7 +65,8 @@ impl Schedule {
                 *running.entry(group(record)).or_default() += 1;
                 continue;
             };
-            let is_old = watch.seen_at + GRACE <= now;
+            let grace = if record.is_decision { GRACE + SETTLE_PAUSE } else { GRACE };
+            let is_old = watch.seen_at + grace <= now;
             if retry_at <= now && (is_old || is_suspect(record.attempt.coordinator)) {
                 due.push((record, watch));
             }
