@@ -352,8 +352,10 @@ async fn a_spilled_row_keeps_its_unique_value_beyond_its_former_expiry() {
     script(&open, lines).await;
     let has_expired = async || client.answer("select count(*) from e").await == "0";
     wait_until("the stored row has expired", has_expired).await;
+    let rejections = || client.node.transactions().metrics().guard_failed;
+    let earlier = rejections();
     let committing = async {
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        wait_until("the insert has met the spill", async || rejections() > earlier).await;
         script(&open, "commit").await;
     };
     let inserting = script(&client, "insert into e values (2, 1) => error 23505");

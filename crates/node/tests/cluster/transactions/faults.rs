@@ -8,6 +8,7 @@ use breccia_node::{Node, NodeConfig, RecoverOptions, RequestContext};
 use breccia_shard::transactions::{Reply, Request};
 use breccia_testkit::cluster::{Cluster, SHARDS, config, open_again, shut_down, single, trimmed};
 use breccia_testkit::phases::{Phased, blocked};
+use breccia_testkit::spills;
 use breccia_testkit::waiting::{PATIENCE, wait_until};
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use breccia_types::{
@@ -117,6 +118,33 @@ async fn a_full_disk_accepts_only_finishes_aborts_and_transactions_that_delete()
     }
     commit(&node, [delete(0), delete(2)]).await.expect("commits");
     assert_eq!(rows(&node, &table).await, "");
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_disk_leaves_a_large_transaction_whole_or_absent_and_only_delays_its_drain() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let node = open(directory.path(), None).await;
+    let table = create(&node, "t", "plain").await;
+    let committed = spills::spill(&node, &table, &[0, 2].map(key), "decided").await;
+    spills::decide(&node, &committed).await;
+    let uncommitted = spills::spill(&node, &table, &[4, 6].map(key), "open").await;
+    node.shutdown().await;
+    drop((committed, uncommitted, node));
+
+    let node = open(directory.path(), Some(u64::MAX)).await;
+    node.transactions().pause_resolver(false);
+    assert_eq!(get(&node, &table, 2).await.expect("is visible"), "decided");
+    wait_until("all rows are visible", async || rows(&node, &table).await == RESOLVED).await;
+    let stored = node.transactions().stored().await.expect("counts");
+    assert_ne!(stored.parts, 0, "the spill was drained on a full disk");
+    node.shutdown().await;
+    drop(node);
+
+    let node = open(directory.path(), None).await;
+    resolve_all([&node]).await;
+    commit(&node, puts(&table, &[2, 4], "later")).await.expect("commits");
+    assert_eq!(rows(&node, &table).await, "0=decided 2=later 4=later");
     node.shutdown().await;
 }
 
