@@ -46,7 +46,7 @@ pub(crate) use self::index::have_same_keys;
 use self::machine::{Halt, Machine, finish};
 use self::planner::Plans;
 pub(crate) use self::rounds::Plan;
-pub use self::rounds::{Executed, execute};
+pub use self::rounds::{Executed, execute, first_reads};
 use crate::{Analyzed, Scope};
 
 /// The memory and time that a query may use.

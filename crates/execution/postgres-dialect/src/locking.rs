@@ -2,7 +2,7 @@
 //!
 //! Each runs in advance, from the innermost on, and its rows then take its place.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use breccia_postgres_values::{Error, Result, Type, Value};
 use breccia_types::lock::RowMode;
@@ -58,6 +58,11 @@ pub struct LockingQuery {
     pub leaves_limit: bool,
     /// Whether the query is the whole statement.
     pub is_outermost: bool,
+    /// Whether the query locks one table, and does not name it elsewhere. Omitting a row of that
+    /// table then only removes the results that would lock it.
+    pub names_table_once: bool,
+    /// The statement with no row and with one row in the place of this query.
+    filled: [OnceLock<Arc<Analyzed>>; 2],
 }
 
 impl Locking {
@@ -94,10 +99,18 @@ impl Analyzed {
         }
         let width = query.outputs.len();
         let leaves_limit = extend(&mut query, &locking, parameters);
-        let candidates = Arc::new(Self::inner(query, &self.tables));
-        let new =
-            || Arc::new(LockingQuery { locking, candidates, width, leaves_limit, is_outermost });
-        Ok(Arc::clone(self.first_locking.get_or_init(new)))
+        let names_table_once =
+            matches!(&*locking.tables, [only] if references(&mut query, &only.table) == 1);
+        let new = LockingQuery {
+            locking,
+            candidates: Arc::new(Self::inner(query, &self.tables)),
+            width,
+            leaves_limit,
+            is_outermost,
+            names_table_once,
+            filled: Default::default(),
+        };
+        Ok(Arc::clone(self.first_locking.get_or_init(|| Arc::new(new))))
     }
 
     /// Whether [`Analyzed::next_locking`] has its result already, and so is light work.
@@ -106,18 +119,57 @@ impl Analyzed {
         self.first_locking.get().is_some()
     }
 
-    /// Copies the statement, with constant rows in the place of a subquery that has run.
+    /// Returns the statement with the rows of a subquery in its place, given the number of
+    /// parameters. **The values of a single row must follow as further parameters,** so that
+    /// executions can share the result and its plan.
     #[must_use]
-    pub fn with_locked_rows(&self, locking: &Locking, rows: &[Vec<Value>]) -> Self {
-        let mut whole = self.query.clone();
-        for_each_query(&mut whole, &mut |query| {
-            if query.locking.as_deref() == Some(locking) {
-                let outputs = std::mem::take(&mut query.outputs);
-                *query = Query { outputs: outputs.clone(), ..constant_rows(rows, &outputs) };
-            }
-        });
-        Self::inner(whole, &self.tables)
+    pub fn with_locked_rows(
+        &self,
+        query: &LockingQuery,
+        rows: &[Vec<Value>],
+        parameters: usize,
+    ) -> Arc<Self> {
+        let fill = || {
+            let mut whole = self.query.clone();
+            for_each_query(&mut whole, &mut |part| {
+                if part.locking.as_ref() == Some(&query.locking) {
+                    let outputs = std::mem::take(&mut part.outputs);
+                    let filled = match rows {
+                        [_] => parameter_row(parameters, &outputs),
+                        _ => constant_rows(rows, &outputs),
+                    };
+                    *part = Query { outputs, ..filled };
+                }
+            });
+            Arc::new(Self::inner(whole, &self.tables))
+        };
+        query.filled.get(rows.len()).map_or_else(fill, |kept| Arc::clone(kept.get_or_init(fill)))
     }
+}
+
+impl LockingQuery {
+    /// Returns the result of [`Analyzed::with_locked_rows`] for a number of rows, if it is kept.
+    #[must_use]
+    pub fn filled(&self, rows: usize) -> Option<Arc<Analyzed>> {
+        self.filled.get(rows)?.get().cloned()
+    }
+}
+
+fn parameter_row(first: usize, outputs: &[Output]) -> Query {
+    let cell = |(at, output): (usize, &Output)| Expr::new(ExprKind::Parameter(at), output.ty);
+    Query::unnamed(Vec::new(), Body::Values(vec![(first..).zip(outputs).map(cell).collect()]))
+}
+
+/// Counts the places in which a query reads a table.
+fn references(query: &mut Query, wanted: &UserTable) -> usize {
+    let mut count = 0;
+    let _infallible = query.visit(&mut |part| {
+        if let Part::Source(Source::Table { table, .. }) = part {
+            count += usize::from(table.id == wanted.id);
+        }
+        Ok(true)
+    });
+    count
 }
 
 pub(crate) const fn statement_of(mode: RowMode) -> &'static str {

@@ -18,5 +18,7 @@ mod route;
 mod errors;
 pub mod overlay;
 
+pub use breccia_lookup::Skipper;
 pub use errors::{error_of, lock_timeout};
 pub use reader::{Options, open};
+pub use route::only_key;

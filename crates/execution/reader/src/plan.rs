@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use breccia_activity::trace;
-use breccia_lookup::{Answer, Field, Filter, KeySet, Row, Search, Selection, hull};
+use breccia_lookup::{Answer, Field, Filter, KeySet, Row, Search, Selection, Skipper, hull};
 use breccia_node::Node;
 use breccia_postgres_dialect::reading::{Found, Path, ROWS_MAX, Read, Retreat};
 use breccia_postgres_values::{Error, Result};
@@ -175,7 +175,7 @@ impl Plan {
     }
 
     /// Returns the selection for the shards, once.
-    pub(crate) fn selection(&mut self, id: usize) -> Option<Selection> {
+    pub(crate) fn selection(&mut self, id: usize, skipper: Option<Skipper>) -> Option<Selection> {
         let search = self.search.take()?;
         self.shards.extend(search.shards());
         let filter = match search {
@@ -184,7 +184,9 @@ impl Plan {
         };
         // The shards also return the old forms of the transaction's rows.
         let limit = self.limit.map(|limit| limit + self.hidden.len());
-        Some(Selection { id, shape: Arc::clone(&self.prepared.shape), search, filter, limit })
+        let shape = Arc::clone(&self.prepared.shape);
+        let skipper = skipper.filter(|it| it.table == shape.table.id);
+        Some(Selection { id, shape, search, filter, limit, skipper })
     }
 
     pub(crate) fn accept(&mut self, mut answer: Answer) {

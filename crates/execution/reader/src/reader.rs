@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_lookup::limits::{SELECTED_BYTES_MAX, SELECTED_ROWS_MAX};
-use breccia_lookup::{Refusal, Request, Selected, Selection, Stamp};
+use breccia_lookup::{Refusal, Request, Selected, Selection, Skipper, Stamp};
 use breccia_node::{Moment, Node, TransactionSnapshot};
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::reading::{
@@ -49,6 +49,8 @@ pub struct Options {
     /// Whether a single read needs no snapshot, because each of its rows is locked and verified, and
     /// any row may be skipped.
     pub skips_locked: bool,
+    /// The transaction for which leaders omit the locked rows of a table.
+    pub skipper: Option<Skipper>,
 }
 
 struct NodeReader {
@@ -187,7 +189,8 @@ impl NodeReader {
         // A row must not be older than the entry that names it.
         let has_entries = !(entries.is_empty() && self.absences.is_empty());
         let moment = if has_entries { Moment::Present } else { Moment::Stamped };
-        let Selected { stamps, answers, .. } = self.select(selections(&mut plans), moment).await?;
+        let selections = selections(&mut plans, self.options.skipper);
+        let Selected { stamps, answers, .. } = self.select(selections, moment).await?;
         let has_read_rows = !stamps.is_empty();
         let needs_snapshot = !(self.options.skips_locked && reads.len() == 1);
         if !self.observe(stamps)? || (needs_snapshot && !self.consistent.check(&self.node)) {
@@ -314,6 +317,6 @@ impl NodeReader {
 }
 
 /// The id of a selection is the position of its plan.
-fn selections(plans: &mut [Plan]) -> Vec<Selection> {
-    plans.iter_mut().enumerate().filter_map(|(id, plan)| plan.selection(id)).collect()
+fn selections(plans: &mut [Plan], skipper: Option<Skipper>) -> Vec<Selection> {
+    plans.iter_mut().enumerate().filter_map(|(id, plan)| plan.selection(id, skipper)).collect()
 }

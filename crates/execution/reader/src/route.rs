@@ -1,10 +1,14 @@
 //! Decides how one read finds its rows, given the values of its condition.
 
+use std::sync::Arc;
+
 use breccia_lookup::{Choice, Comparison, Condition, KEY, KeyLimit, KeySet, SortKey, Top, hull};
+use breccia_node::Node;
 use breccia_postgres_dialect::reading::{BYTES_MAX, Path, ROWS_MAX, Read, Retreat};
 use breccia_postgres_values::Value;
 use breccia_shard::cells::Scalar;
 use breccia_shard::unique::EntryId;
+use breccia_types::Table;
 use breccia_types::kv::Direction;
 use breccia_types::limits::KEY_BYTES_MAX;
 use breccia_types::reduce::KeyRange;
@@ -89,6 +93,17 @@ impl Route {
             choice.assume_typed();
         }
         Self::Index(keys, choice)
+    }
+}
+
+/// Returns the key, if a read asks for exactly one row of this table by its key.
+#[must_use]
+pub fn only_key(read: &Read, table: &Arc<Table>, node: &Node) -> Option<Bytes> {
+    (read.access.path == Path::Key && read.access.table.id == table.id.get()).then_some(())?;
+    let prepared = Prepared::of(&read.access, table, node)?;
+    match Route::choose(read, &prepared, None, false) {
+        Ok(Route::Keys(mut keys)) if keys.len() == 1 => keys.pop(),
+        _ => None,
     }
 }
 

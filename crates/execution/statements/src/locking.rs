@@ -3,6 +3,8 @@
 //! A query finds candidates, and then locks their rows. If one has changed in between, the query
 //! runs again and keeps its locks, so it ends up with the newest rows.
 
+mod held;
+
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
@@ -21,6 +23,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use crate::errors::definite;
 use crate::load::Batches;
 use crate::queries::row_bytes;
+use crate::reader::{HeldRow, Locked};
 use crate::request::grow;
 use crate::transaction::{conflict, outgrown};
 use crate::write::{RowDecoder, bytes_of, check_result};
@@ -47,6 +50,14 @@ struct Search<'a> {
     transaction: &'a Transaction,
     request: Request<'a>,
     stamp: u64,
+    locked: Locked,
+}
+
+/// A statement in which the rows of some locking subqueries have taken their place.
+struct Remainder {
+    analyzed: Arc<Analyzed>,
+    parameters: Arc<[Value]>,
+    locked: Locked,
 }
 
 /// What has become of a row that was requested.
@@ -78,7 +89,7 @@ impl Statements {
 
     pub(crate) fn lock_and_read<'s, 'a: 's>(
         &'s self,
-        mut analyzed: Arc<Analyzed>,
+        analyzed: Arc<Analyzed>,
         request: Request<'a>,
     ) -> BoxFuture<'s, Result<Batches<'a>>> {
         Box::pin(async move {
@@ -87,40 +98,49 @@ impl Statements {
                 .is_none()
                 .then(|| self.begin(Isolation::ReadCommitted, request.account));
             let locking = Request { transaction: request.transaction.or(own.as_ref()), ..request };
-            let outermost = request.interruptible(self.lock_all(&mut analyzed, locking)).await;
+            let parameters = Arc::clone(request.parameters);
+            let mut rest = Remainder { analyzed, parameters, locked: Locked::default() };
+            let outermost = request.interruptible(self.lock_all(&mut rest, locking)).await;
             if let Some(own) = &own {
                 own.locks.release_all(false).done().await;
+                rest.locked.rows.clear();
             }
             match outermost? {
                 Some(rows) => Ok(stream::iter((!rows.is_empty()).then_some(Ok(rows))).boxed()),
-                None => self.read(&analyzed, request, false).await,
+                None => self.read(&rest.analyzed, &rest.parameters, request, &rest.locked).await,
             }
         })
     }
 
     /// Replaces the subqueries that lock with their rows. Returns those of the whole query, if
     /// that locks too.
-    async fn lock_all(
-        &self,
-        analyzed: &mut Arc<Analyzed>,
-        request: Request<'_>,
-    ) -> Result<Option<Rows>> {
-        let parameters = request.parameters.len();
-        while analyzed.locking().is_some() {
-            let whole = Arc::clone(analyzed);
+    async fn lock_all(&self, rest: &mut Remainder, request: Request<'_>) -> Result<Option<Rows>> {
+        while rest.analyzed.locking().is_some() {
+            let count = rest.parameters.len();
+            let whole = Arc::clone(&rest.analyzed);
             let query = if whole.knows_next_locking() {
-                whole.next_locking(parameters)?
+                whole.next_locking(count)?
             } else {
-                request.compute(move |_, _| whole.next_locking(parameters)).await?
+                request.compute(move |_, _| whole.next_locking(count)).await?
             };
-            let rows = Search::new(self, &query, request).await?.run().await?;
+            let extended = Request { parameters: &rest.parameters, ..request };
+            let (rows, mut held) = Search::new(self, &query, extended).await?.run().await?;
             if query.is_outermost {
                 return Ok(Some(rows));
             }
-            let whole = Arc::clone(analyzed);
-            let filling =
-                request.compute(move |_, _| Ok(whole.with_locked_rows(&query.locking, &rows)));
-            *analyzed = Arc::new(filling.await?);
+            rest.locked.rows.append(&mut held);
+            if let [row] = rows.as_slice() {
+                rest.parameters = rest.parameters.iter().chain(row).cloned().collect();
+            }
+            let whole = Arc::clone(&rest.analyzed);
+            rest.analyzed = match query.filled(rows.len()) {
+                Some(filled) => filled,
+                None => {
+                    request
+                        .compute(move |_, _| Ok(whole.with_locked_rows(&query, &rows, count)))
+                        .await?
+                }
+            };
         }
         Ok(None)
     }
@@ -141,13 +161,40 @@ impl<'a> Search<'a> {
             }
             statements.check_lockable(&table)?;
             statements.check_may_write(&table.name)?;
-            statements.lock_for_use(transaction, &table, TableMode::RowShare, request).await?;
             tables.push(table);
         }
-        Ok(Self { statements, query, tables, transaction, request, stamp: transaction.tick() })
+        let stamp = transaction.tick();
+        let locked = Locked::default();
+        let mut search = Self { statements, query, tables, transaction, request, stamp, locked };
+        search.locked.skips_locked = search.skips();
+        if let Some(row) = search.lock_by_key().await? {
+            search.locked.rows.push(row);
+            return Ok(search);
+        }
+        search.lock_tables().await?;
+        search.stamp = transaction.tick();
+        if let Some((table, locked)) = search.only_table().filter(|_| search.skips()) {
+            search.locked.skipper = Some(transaction.locks.skipper(table.id, locked.mode));
+        }
+        Ok(search)
     }
 
-    async fn run(&self) -> Result<Rows> {
+    async fn lock_tables(&self) -> Result<()> {
+        for table in &self.tables {
+            let mode = TableMode::RowShare;
+            self.statements.lock_for_use(self.transaction, table, mode, self.request).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the locked table, if there is just one and the query names it once.
+    fn only_table(&self) -> Option<(&Arc<Table>, &LockedTable)> {
+        let first = self.tables.first().zip(self.query.locking.tables.first());
+        first.filter(|_| self.query.names_table_once)
+    }
+
+    /// Returns the result, and those of its stored rows that the rest of the statement may reuse.
+    async fn run(&self) -> Result<(Rows, Vec<HeldRow>)> {
         let mut window = WINDOW_MIN;
         let (mut rows, offset) = loop {
             let memory = self.request.account.reservation();
@@ -180,9 +227,14 @@ impl<'a> Search<'a> {
         }
         let keeps = |table, key: &Bytes| kept.contains(&(table, key.clone()));
         self.transaction.locks.release_from(self.stamp, keeps).done().await;
+        if rows.is_empty() {
+            // A row that was locked by its key no longer implies the lock on its table.
+            self.lock_tables().await?;
+        }
         rows.drain(..offset.min(rows.len()));
+        let held = if self.query.is_outermost { Vec::new() } else { self.held_rows(&rows)? };
         rows.iter_mut().for_each(|row| row.truncate(self.query.width));
-        Ok(rows)
+        Ok((rows, held))
     }
 
     /// Works through more candidates than fit in memory. Returns the locked ones, and the offset.
@@ -222,8 +274,7 @@ impl<'a> Search<'a> {
     }
 
     async fn candidates<'p>(&'p self, parameters: &'p Arc<[Value]>) -> Result<Batches<'p>> {
-        let request = Request { parameters, ..self.request };
-        self.statements.read(&self.query.candidates, request, self.skips()).await
+        self.statements.read(&self.query.candidates, parameters, self.request, &self.locked).await
     }
 
     /// Returns the limit and the offset that are left to apply.

@@ -13,6 +13,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
 
 use crate::load::Batches;
+use crate::reader::Locked;
 use crate::request::canceled;
 use crate::{Request, Statements};
 
@@ -29,29 +30,31 @@ impl Statements {
         if analyzed.locking().is_some() {
             return self.lock_and_read(Arc::clone(analyzed), request).await;
         }
-        self.read(analyzed, request, false).await
+        self.read(analyzed, request.parameters, request, &Locked::default()).await
     }
 
-    /// Like [`Statements::rows`], for a query without locking clauses. With `skips_locked`, it finds
-    /// the candidates of `skip locked`.
+    /// Like [`Statements::rows`], for a query without locking clauses, whose `parameters` may extend
+    /// those of the request.
     pub(crate) async fn read<'a>(
         &self,
         analyzed: &Arc<Analyzed>,
+        parameters: &Arc<[Value]>,
         request: Request<'a>,
-        skips_locked: bool,
+        locked: &Locked,
     ) -> Result<Batches<'a>> {
         if local::can_run(analyzed) {
-            return Ok(interpreted(Arc::clone(analyzed), request));
+            return Ok(interpreted(Arc::clone(analyzed), Arc::clone(parameters), request));
         }
         request.take_snapshot().await?;
-        if let Some(mut reader) = self.row_reader(analyzed, request, skips_locked) {
-            let running = local::execute(analyzed, request.parameters, request.host, &mut *reader);
+        if let Some(mut reader) = self.row_reader(analyzed, request, locked) {
+            let running = local::execute(analyzed, parameters, request.host, &mut *reader);
             if let Some(executed) = request.interruptible(Box::pin(running)).await? {
                 let batch = (!executed.rows.is_empty()).then_some(Ok(executed.rows));
                 return Ok(stream::iter(batch).boxed());
             }
         }
-        let events = self.translated(analyzed, Mode::Rows, request).await?;
+        let events =
+            self.translated(analyzed, Mode::Rows, Request { parameters, ..request }).await?;
         Ok(events.and_then(|event| ready(rows_of(event))).boxed())
     }
 
@@ -66,7 +69,7 @@ impl Statements {
         request: Request<'_>,
     ) -> Result<(Node, Executor)> {
         request.take_snapshot().await?;
-        let reader = self.row_reader(analyzed, request, false);
+        let reader = self.row_reader(analyzed, request, &Locked::default());
         let plan = local::explain(analyzed, request.parameters, request.host, reader, analyzes);
         if let Some(plan) = Box::pin(plan).await? {
             return Ok((plan, Executor::Rows));
@@ -82,10 +85,10 @@ impl Statements {
         &self,
         analyzed: &Analyzed,
         request: Request<'_>,
-        skips_locked: bool,
+        locked: &Locked,
     ) -> Option<Box<dyn Reader>> {
         (!request.options.is_analytical)
-            .then(|| self.reader_for(&analyzed.tables, request, skips_locked))?
+            .then(|| self.reader_for(&analyzed.tables, request, locked))?
     }
 
     async fn translated(
@@ -126,9 +129,12 @@ fn rows_of(event: Event) -> Result<Vec<Vec<Value>>> {
 }
 
 /// The worker waits for the consumer, so a generated series of any length needs little memory.
-fn interpreted(analyzed: Arc<Analyzed>, request: Request<'_>) -> Batches<'_> {
+fn interpreted(
+    analyzed: Arc<Analyzed>,
+    parameters: Arc<[Value]>,
+    request: Request<'_>,
+) -> Batches<'_> {
     let (sender, mut receiver) = mpsc::channel(1);
-    let parameters = Arc::clone(request.parameters);
     let running = request.compute(move |scope, budget| {
         let send = |batch: Vec<Vec<Value>>| sender.blocking_send(batch).map_err(|_| canceled());
         let mut batch = Vec::new();

@@ -5,10 +5,28 @@ use std::sync::Arc;
 use breccia_node::Node;
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::reading::Reader;
-use breccia_reader::Options;
-use breccia_reader::overlay::Overlay;
+use breccia_reader::overlay::{BufferedRow, Overlay};
+use breccia_reader::{Options, Skipper};
+use breccia_types::TableId;
+use bytes::Bytes;
 
 use crate::{Request, Statements, Transaction};
+
+/// What the locking clauses of a statement let the row executor leave unread.
+#[derive(Default)]
+pub(crate) struct Locked {
+    pub(crate) rows: Vec<HeldRow>,
+    /// Whether the query finds the candidates of `skip locked`.
+    pub(crate) skips_locked: bool,
+    pub(crate) skipper: Option<Skipper>,
+}
+
+/// A committed row that the statement has locked against all writers.
+pub(crate) struct HeldRow {
+    pub(crate) table: TableId,
+    pub(crate) key: Bytes,
+    pub(crate) row: BufferedRow,
+}
 
 impl Statements {
     /// Returns a reader for one of a statement's searches, or `None` if the search needs the
@@ -19,17 +37,29 @@ impl Statements {
         tables: &[Arc<UserTable>],
         request: Request<'_>,
     ) -> Option<Box<dyn Reader>> {
-        self.reader_for(tables, request, false)
+        self.reader_for(tables, request, &Locked::default())
     }
 
     pub(crate) fn reader_for(
         &self,
         tables: &[Arc<UserTable>],
         request: Request<'_>,
-        skips_locked: bool,
+        Locked { rows, skips_locked, skipper }: &Locked,
     ) -> Option<Box<dyn Reader>> {
-        let options =
-            Options { overlay: self.overlay_of(request), skips_locked, ..Options::default() };
+        let mut overlay = self.overlay_of(request);
+        if let Some(overlay) = &mut overlay {
+            for HeldRow { table, key, row } in rows {
+                if overlay.get(*table, key).is_none() && !overlay.has_spilled(*table) {
+                    overlay.set(*table, key.clone(), Some(row.clone()));
+                }
+            }
+        }
+        let options = Options {
+            overlay,
+            skips_locked: *skips_locked,
+            skipper: *skipper,
+            ..Options::default()
+        };
         open_with(self.node.clone(), tables, options)
     }
 

@@ -43,7 +43,12 @@ impl Request<'_> {
     /// Returns the settings for locks that are taken at a stamp, and whose rows are not read.
     pub(crate) fn lock_options(self, stamp: u64) -> LockOptions {
         let process_id = self.host.scope().session.process_id();
-        LockOptions { stamp, process_id, timeout: self.options.lock_timeout, reads: false }
+        LockOptions {
+            stamp,
+            process_id,
+            timeout: self.options.lock_timeout,
+            ..LockOptions::default()
+        }
     }
 
     /// Takes the snapshot of the statement's transaction, if it still needs one.

@@ -286,6 +286,13 @@ impl AccessHandle {
     #[doc(hidden)]
     #[must_use]
     pub fn may_read(&self, table: &str, keys: Keys<'_>) -> bool {
+        self.may(Right::Read, table, keys)
+    }
+
+    /// Like [`Self::may_read`], for any right on a table.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may(&self, right: Right, table: &str, keys: Keys<'_>) -> bool {
         let shared = &self.node.inner.shared;
         let state = shared.view.present();
         let state = state.as_ref().filter(|state| !shared.view.is_outdated(state));
@@ -294,7 +301,7 @@ impl AccessHandle {
             Identity::Anonymous => state.is_some_and(|state| state.access != AccessMode::Required),
             Identity::User(signed_in) => state
                 .and_then(|state| signed_in.user_in(state, shared.clock.now()))
-                .is_some_and(|user| user.may(Right::Read, table, keys)),
+                .is_some_and(|user| user.may(right, table, keys)),
         }
     }
 

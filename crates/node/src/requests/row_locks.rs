@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use breccia_router::{Consistency, LocalError};
 use breccia_shard::kv::codec::{decode_read, encode_read_reply};
+use breccia_shard::schema_rules::revision_in;
 use breccia_shard::transactions::spills::{Spill, SpillRef, Spills};
-use breccia_store::{Reader, StoreError};
+use breccia_store::{CachedView, Reader, StoreError};
 use breccia_types::lock::TableMode;
 use breccia_types::read::{KvRead, ReadOperation};
-use breccia_types::{Retention, ShardId, TableId, TableView};
+use breccia_types::{RequestError, Retention, ShardId, TableId, TableView};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
@@ -49,6 +50,7 @@ impl LocalExecutor {
         };
         let found = self.readable(shard, Consistency::Linearizable).await?;
         found.data.check_table(call.table.id)?;
+        found.check_revision(&call).await?;
         let Some(mut granted) = found.lock_rows(&call).await.map_err(failed)? else {
             return Ok(Bytes::new());
         };
@@ -65,6 +67,7 @@ impl LocalExecutor {
             let retention = Retention::default();
             let table = TableView { id: call.table.id, kind: call.table.kind, retention };
             granted.rows = self.read_own(shard, &KvRead { table, operation }, &call.spills).await?;
+            found.check_revision(&call).await?;
         }
         Ok(granted.encode())
     }
@@ -132,6 +135,18 @@ impl LocalExecutor {
 }
 
 impl LocalShard {
+    /// Fails if a call names a revision that its table does not have here.
+    async fn check_revision(&self, call: &LockCall) -> Result<(), RequestError> {
+        let id = call.table.id;
+        let Some(wanted) = call.revision else { return Ok(()) };
+        let cached = revision_in(&CachedView::new(self.data.engine().as_ref()), id);
+        let found = match cached {
+            Ok(found) => found,
+            Err(_) => Box::pin(self.read_snapshot(move |state| revision_in(state, id))).await?,
+        };
+        if found == Some(wanted) { Ok(()) } else { Err(RequestError::SchemaChanged { id }) }
+    }
+
     fn has_spills_on(&self, table: TableId) -> bool {
         let locks = self.data.locks();
         locks.has_spills() && locks.read().spills().on(table).next().is_some()

@@ -28,6 +28,6 @@ pub use key_set::{KeySet, hull};
 pub use primary_key::{KeyAccess, KeyLimit, PrimaryKey};
 pub use selection::{
     Answer, FieldOrder, Filter, Matcher, Pending, Refusal, Reply, Request, Row, SERVICE_ID, Search,
-    Selected, Selection, Shape, Snapshot, Stamp, decode_reply, encode_reply, execute,
+    Selected, Selection, Shape, Skipper, Snapshot, Stamp, decode_reply, encode_reply, execute,
 };
 pub use state_column::{NUMBER, StateColumn, read_state_cell};

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use breccia_postgres_values::{Type, Value, order};
 use breccia_types::kv::Direction;
+use breccia_types::lock::RowMode;
 use breccia_types::reduce::KeyRange;
 use breccia_types::validity::Validity;
 use breccia_types::{LogIndex, ServiceId, ShardId, TableId, TableView, Timestamp};
@@ -61,6 +62,19 @@ pub struct Selection {
     pub filter: Filter,
     /// The number of rows that suffice, if they are the first in the order of the shape.
     pub limit: Option<usize>,
+    /// The transaction for which a leader may omit locked rows.
+    pub skipper: Option<Skipper>,
+}
+
+/// A transaction that searches a table with `skip locked`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Skipper {
+    /// The table.
+    pub table: TableId,
+    /// The id under which the transaction holds its own locks.
+    pub owner: u64,
+    /// The mode in which it will lock the rows.
+    pub mode: RowMode,
 }
 
 /// The part of a selection that is the same in every execution of a statement.

@@ -26,7 +26,7 @@ pub async fn spill(
     let locks = node.transactions().row_locks();
     let location = Location { table: table.to_ref(), partition: table.options.partition };
     let rows = Vec::from_iter(keys.iter().map(|key| (key.clone(), RowMode::Upsert)));
-    let options = LockOptions { stamp: 1, process_id: 0, timeout: None, reads: false };
+    let options = LockOptions { stamp: 1, ..LockOptions::default() };
     locks.lock_rows(location, &rows, options, &mut |_, _| true).await.expect("locks");
     let if_present = IfPresent::Replace;
     let action = Arc::new(Action { if_absent: IfAbsent::Insert, if_present, ..Action::default() });

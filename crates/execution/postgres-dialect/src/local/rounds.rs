@@ -120,6 +120,24 @@ pub fn execute(
     execute_counting(analyzed, parameters, host, reader, None)
 }
 
+/// Returns the reads with which [`execute`] would begin, or none unless that is light work.
+pub async fn first_reads(
+    analyzed: &Analyzed,
+    parameters: &Arc<[Value]>,
+    host: &dyn Host,
+) -> Result<Vec<Read>> {
+    let is_light = |plan: &&Arc<Plan>| {
+        let suitability = &plan.query.borrow_dependent().suitability;
+        suitability.is_light && suitability.volatile_targets.is_none()
+    };
+    let Some(plan) = Plan::of(analyzed, host).await?.filter(is_light) else {
+        return Ok(Vec::new());
+    };
+    let mut run = Run::new(plan, parameters, None);
+    let needs_rows = matches!(run.advance_in_place(&host.scope()), Some(Progress::NeedsRows));
+    Ok(if needs_rows { run.reads } else { Vec::new() })
+}
+
 /// Like [`execute`], and adds the measurements of the run to `counts` if there are any.
 pub(super) async fn execute_counting(
     analyzed: &Analyzed,

@@ -67,7 +67,8 @@ impl NodeReader {
             entries.shards = search.shards().collect();
             entries.found.clear();
             let shape = Arc::clone(&entries.shape);
-            selections.push(Selection { id, shape, search, filter: Filter::NONE, limit: None });
+            let filter = Filter::NONE;
+            selections.push(Selection { id, shape, search, filter, limit: None, skipper: None });
         }
         for answer in self.select(selections, Moment::Present).await?.answers {
             let entries = all.get_mut(answer.id).ok_or(Retreat::Unsupported)?;

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use breccia_node::{LockError, LockOptions, LockedRow, Releasing};
 use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::{Error, SqlState};
+use breccia_reader::overlay::BufferedRow;
 use breccia_schema::{Key, UniqueValue};
 use breccia_shard::unique::{ENTRIES, EntryId, Location};
+use breccia_types::access::Keys;
 use breccia_types::edit::{Edit, IfAbsent, IfPresent};
 use breccia_types::kv::Row;
 use breccia_types::lock::{RowMode, TableMode};
@@ -177,15 +179,38 @@ impl Transaction {
             Vec::from_iter(rows.iter().map(|(key, _)| placeholder(table, key.clone(), &action)));
         self.node.transactions().admit(table, &edits).await.map_err(definite)?;
         let options = LockOptions { reads: true, ..options };
-        let locked =
-            self.lock_rows(table, rows, options, &mut |_, _| waits).await.map_err(|error| {
-                match error {
-                    RequestError::TransactionTooLarge { .. } => outgrown(),
-                    RequestError::TableDropped { .. } => conflict("a concurrent change to a table"),
-                    error => definite(error),
-                }
-            })?;
+        let locked = self.lock_rows(table, rows, options, &mut |_, _| waits).await;
+        let locked = locked.map_err(failed_selection)?;
         self.reserve(0).await.map(|()| locked)
+    }
+
+    /// Locks and reads a row that a query has not found yet. Returns `None`, and holds nothing new,
+    /// if the row is taken, the user may not lock it, or its table has changed.
+    pub(crate) async fn lock_if_free(
+        &self,
+        table: &Arc<Table>,
+        row: (Bytes, RowMode),
+        options: LockOptions,
+    ) -> Result<Option<BufferedRow>, Error> {
+        let rights = self.node.access();
+        if ![Right::Read, Right::Write]
+            .iter()
+            .all(|it| rights.may(*it, &table.name, Keys::One(&row.0)))
+        {
+            return Ok(None);
+        }
+        let options = LockOptions { reads: true, ..options };
+        let locked = match self.lock_rows(table, &[row], options, &mut |_, _| false).await {
+            Ok(mut locked) => locked.pop().filter(|it| it.is_granted),
+            Err(RequestError::SchemaChanged { .. } | RequestError::TableDropped { .. }) => {
+                self.locks.release_from(options.stamp, |_, _| false).done().await;
+                None
+            }
+            Err(error) => return Err(failed_selection(error)),
+        };
+        self.reserve(0).await?;
+        let revision = options.revision;
+        Ok(locked.map(|it| BufferedRow { value: it.row.map(|row| row.value), revision }))
     }
 
     /// Locks the rows of edits, and returns the committed row for each one that is not buffered.
@@ -331,6 +356,14 @@ pub(crate) fn mode_of(edit: &Edit) -> RowMode {
         (_, IfPresent::Delete) => RowMode::Delete,
         (IfAbsent::Insert, _) => RowMode::Upsert,
         (IfAbsent::Skip, _) => RowMode::Write,
+    }
+}
+
+fn failed_selection(error: RequestError) -> Error {
+    match error {
+        RequestError::TransactionTooLarge { .. } => outgrown(),
+        RequestError::TableDropped { .. } => conflict("a concurrent change to a table"),
+        error => definite(error),
     }
 }
 

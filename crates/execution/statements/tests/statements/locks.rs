@@ -14,12 +14,12 @@ use futures::future::join_all;
 use crate::cluster::{Client, cluster, node};
 use crate::ddl::script;
 
-const FILL: &str = "create table t (id int primary key, n int)
+pub(crate) const FILL: &str = "create table t (id int primary key, n int)
     insert into t select g, g from generate_series(1, 40) g";
 const LOCKED: &str = "select string_agg(id::text, ' ' order by id) from t
     where id not in (select id from t for update skip locked)";
 
-async fn begin(client: &Client, lines: &str) -> Client {
+pub(crate) async fn begin(client: &Client, lines: &str) -> Client {
     let open = client.begin(ReadCommitted);
     script(&open, lines).await;
     open

@@ -13,6 +13,7 @@ mod interactions;
 mod isolation;
 mod joins;
 mod large;
+mod locking_queries;
 mod locks;
 mod overlay;
 mod own;

@@ -97,6 +97,7 @@ impl ScansHandle {
         saves_work
             && matches!(destination, Destination::Leader(_))
             && self.node.consistency == Consistency::Linearizable
+            && first.selections.iter().all(|it| it.skipper.is_none())
             && shards.clone().count() <= SHARDS_MAX
             && (moment == Moment::Stamped || shards.clone().all(|(_, stamp)| stamp.is_none()))
             && shards.copied().all(|(shard, stamp)| requests.local.is_idle(shard, stamp))

@@ -160,7 +160,8 @@ impl LocalExecutor {
             let state = pin.read();
             let rows = state.read(&pin.shard).or(Err(Refusal::Unsupported))?;
             let snapshot = Snapshot { shard: pin.shard.id(), state: rows.reader(), earlier: None };
-            let selected = execute(&selections, &[snapshot], state.rows.now(), true)?;
+            let selected =
+                execute(&selections, &[snapshot], state.rows.now(), true, &|_, _| false)?;
             local.check(&selections, std::iter::once(&pin.shard)).map(|()| selected)
         })
         .await
@@ -194,8 +195,10 @@ impl LocalExecutor {
             state: state.reader(),
             earlier: *earlier,
         });
+        let snapshots = Vec::from_iter(snapshots);
+        let is_locked = |skipper, key: &[u8]| shards.clone().any(|it| it.is_locked(skipper, key));
         // At a time from before the snapshots, the entries of expired rows could still be visible.
-        let selected = execute(selections, &Vec::from_iter(snapshots), self.clock.now(), may_wait)?;
+        let selected = execute(selections, &snapshots, self.clock.now(), may_wait, &is_locked)?;
         self.check(selections, shards)?;
         validity.has_pending |= pending.is_in(&selected.answers);
         Ok(Selected { validity: validity.and(selected.validity), ..selected })

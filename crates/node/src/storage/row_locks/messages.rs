@@ -74,6 +74,8 @@ pub(crate) struct LockCall {
     pub(crate) waits: bool,
     /// Whether the reply has the rows.
     pub(crate) reads: bool,
+    /// The revision that the table's schema must have while they are read.
+    pub(crate) revision: Option<u64>,
     /// The owner's spills, whose rows it sees.
     pub(crate) spills: Vec<SpillRef>,
 }
@@ -135,21 +137,34 @@ impl Target {
     }
 }
 
+impl LockCall {
+    /// Whether this first call of its owner has neither got nor queued for a lock. The leader then
+    /// keeps nothing, so the token is void and the owner need not send a release.
+    pub(crate) fn is_fruitless(&self, granted: &[bool]) -> bool {
+        self.token.is_none() && !self.waits && !granted.contains(&true)
+    }
+
+    fn put(&self, to: &mut Writer<'_>) {
+        put_owner(to, self.owner);
+        to.put_option(self.token, put_token);
+        self.table.put(to);
+        to.put_u8(self.held.0);
+        to.put_many(&self.wants, put_want);
+        to.put_bool(self.waits);
+        to.put_bool(self.reads);
+        to.put_option(self.revision, Writer::put_varint);
+        SpillRef::put_all(to, &self.spills);
+    }
+}
+
 impl Call {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(128);
         let to = &mut Writer::new(&mut out);
         match self {
-            Self::Lock(LockCall { owner, token, table, held, wants, waits, reads, spills }) => {
+            Self::Lock(call) => {
                 to.put_u8(LOCK);
-                put_owner(to, *owner);
-                to.put_option(*token, put_token);
-                table.put(to);
-                to.put_u8(held.0);
-                to.put_many(wants, put_want);
-                to.put_bool(*waits);
-                to.put_bool(*reads);
-                SpillRef::put_all(to, spills);
+                call.put(to);
             }
             Self::Read { spills, read } => {
                 to.put_u8(READ);
@@ -177,6 +192,7 @@ impl Call {
                 wants: from.take_many(1, take_want)?,
                 waits: from.take_bool()?,
                 reads: from.take_bool()?,
+                revision: from.take_option(Reader::take_varint)?,
                 spills: SpillRef::take_all(from)?,
             }),
             RELEASE => Self::Release {

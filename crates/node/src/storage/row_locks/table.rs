@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use breccia_lookup::Skipper;
 use breccia_shard::transactions::Claim;
 use breccia_types::TableId;
 use breccia_types::lock::{TableMode, TableModes};
@@ -64,6 +65,15 @@ impl RowLockTable {
         self.tables.get(table).is_some_and(|holders| holders.block(claim))
     }
 
+    /// Whether a skipper's request for a row would meet another holder.
+    pub(crate) fn is_locked(&self, Skipper { table, owner, mode }: Skipper, key: &[u8]) -> bool {
+        let holders = self.tables.get(&table).and_then(|it| it.rows.get(key));
+        holders
+            .into_iter()
+            .flatten()
+            .any(|(other, held)| other.id != owner && mode.waits_for(*held))
+    }
+
     /// Whether an owner has all locks that it had when it received a token.
     pub(crate) fn is_intact(&self, owner: Owner, token: Token) -> bool {
         let present = self.parts.get(&owner).map(|part| part.token);
@@ -76,6 +86,7 @@ impl RowLockTable {
         if call.token.is_some_and(|token| !self.is_intact(owner, token)) {
             return None;
         }
+        let is_new = !self.parts.contains_key(&owner);
         let new = || Part::new(Token { id: rand::random(), calls: 0 }, now);
         let part = self.parts.entry(owner).or_insert_with(new);
         part.token.calls += 1;
@@ -109,6 +120,9 @@ impl RowLockTable {
                 break;
             }
             reply.wants.push(false);
+        }
+        if is_new && call.is_fruitless(&reply.wants) {
+            self.parts.remove(&owner);
         }
         Some(reply)
     }

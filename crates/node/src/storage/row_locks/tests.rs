@@ -1,3 +1,4 @@
+use breccia_lookup::Skipper;
 use breccia_shard::transactions::{Claim, LockMode};
 use breccia_types::lock::{RowMode, TableMode, TableModes};
 use breccia_types::table::{RowKind, TableRef};
@@ -28,6 +29,7 @@ fn call(id: u64, number: u16, target: Target) -> LockCall {
         wants: vec![Want { number: number.into(), slot: Slot::new(number).unwrap(), target }],
         waits: true,
         reads: false,
+        revision: Some(3),
     }
 }
 
@@ -59,6 +61,27 @@ fn waiters_get_a_row_in_their_order_and_keep_their_place_when_they_ask_again() {
     release(table, 2, None);
     assert!(!blocks(table, "k"));
     assert_eq!(table.locks(), 0);
+}
+
+#[test]
+fn a_refused_first_call_leaves_nothing_to_release() {
+    let table = &mut RowLockTable::default();
+    lock(table, &call(1, 1, row("k", RowMode::Write)));
+    let probe = LockCall { waits: false, ..call(2, 1, row("k", RowMode::Write)) };
+    assert!(probe.is_fruitless(&lock(table, &probe).wants));
+    release(table, 1, None);
+    assert!(table.is_empty());
+}
+
+#[test]
+fn a_search_skips_only_the_rows_that_others_hold_against_its_mode() {
+    let table = &mut RowLockTable::default();
+    lock(table, &call(1, 1, row("k", RowMode::Share)));
+    let skips = |owner, mode, key| table.is_locked(Skipper { table: TABLE.id, owner, mode }, key);
+    assert!(skips(2, RowMode::Update, b"k"));
+    assert!(!skips(2, RowMode::Update, b"l"));
+    assert!(!skips(2, RowMode::Share, b"k"));
+    assert!(!skips(1, RowMode::Update, b"k"));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use breccia_lookup::Skipper;
 use breccia_replication::ProposeError;
 use breccia_replication::raft::Leadership;
 use breccia_shard::passes;
@@ -109,6 +110,12 @@ impl LocalShard {
             waits.settled_writes.fetch_max(writes, Ordering::Release);
         }
         Ok(())
+    }
+
+    /// Whether this replica leads, and another transaction holds a row against a skipper's mode.
+    pub(crate) fn is_locked(&self, skipper: Skipper, key: &[u8]) -> bool {
+        let open = &self.data.waits.state.read().open;
+        open.table.is_locked(skipper, key) && self.group.leads_in() == Some(open.term)
     }
 
     /// Releases some locks of an owner, or all. Returns whether none had been lost.

@@ -153,19 +153,9 @@ impl Acquisition<'_> {
         waits: bool,
     ) -> Result<Progress, LockError> {
         let holder = self.holder;
-        let call = {
-            let mut ledger = holder.ledger.lock();
-            let held = ledger.modes(self.table.id);
-            let spills = ledger.spills.on(self.table.id);
-            let Some(part) = ledger.part(shard, &holder.locks.cluster.view.placement()) else {
-                return Ok(Progress::default());
-            };
-            let wants = positions.iter().filter_map(|at| self.wants.get(*at).cloned()).collect();
-            let owner = holder.owner;
-            let token = part.token;
-            let table = self.table;
-            let reads = self.options.reads;
-            Call::Lock(LockCall { owner, token, table, held, wants, waits, reads, spills })
+        let is_first = !holder.ledger.lock().parts.contains_key(&shard);
+        let Some(call) = self.lock_call(shard, positions, waits).map(Call::Lock) else {
+            return Ok(Progress::default());
         };
         // A call also waits for prepared writes, which is a wait for locks.
         let limit = self.options.timeout.map(|limit| Instant::now() + limit.max(CALL_TIME_MIN));
@@ -185,7 +175,11 @@ impl Acquisition<'_> {
         let Granted { token, wants, blockers, rows, rounds } =
             Granted::decode(reply).map_err(RequestError::internal)?;
         let mut ledger = holder.ledger.lock();
-        ledger.parts.entry(shard).and_modify(|part| part.token = Some(token));
+        if !matches!(&call, Call::Lock(call) if call.is_fruitless(&wants)) {
+            ledger.parts.entry(shard).and_modify(|part| part.token = Some(token));
+        } else if is_first {
+            ledger.parts.remove(&shard);
+        }
         let rows: Vec<Option<Row>> = if rows.is_empty() {
             vec![None; wants.len()]
         } else {
@@ -202,6 +196,23 @@ impl Acquisition<'_> {
             .enumerate()
             .map(|(at, (is_granted, row))| LockedRow { is_granted, row, spilled_at: stamp_of(at) });
         Ok(Progress { results: results.take(positions.len()).collect(), blockers })
+    }
+
+    /// Returns `None` if the shard has been split.
+    fn lock_call(&self, shard: ShardId, positions: &[usize], waits: bool) -> Option<LockCall> {
+        let Holder { locks, owner, ledger, .. } = self.holder;
+        let mut ledger = ledger.lock();
+        Some(LockCall {
+            owner: *owner,
+            token: ledger.part(shard, &locks.cluster.view.placement())?.token,
+            table: self.table,
+            held: ledger.modes(self.table.id),
+            wants: positions.iter().filter_map(|at| self.wants.get(*at).cloned()).collect(),
+            waits,
+            reads: self.options.reads,
+            revision: self.options.revision,
+            spills: ledger.spills.on(self.table.id),
+        })
     }
 
     fn accept(&mut self, positions: &[usize], results: Vec<LockedRow>) -> Result<(), LockError> {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use breccia_lookup::Skipper;
 use breccia_ring::slot_of;
 use breccia_router::{Consistency, ShardRead};
 use breccia_shard::transactions::PlacedStep;
@@ -48,7 +49,7 @@ pub(crate) struct Holder {
 }
 
 /// The settings of a request for locks.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct LockOptions {
     /// A number that never decreases, by which the locks can be released.
     pub stamp: u64,
@@ -58,6 +59,9 @@ pub struct LockOptions {
     pub timeout: Option<Duration>,
     /// Whether the result has the rows.
     pub reads: bool,
+    /// The revision of the table's schema for which the rows are wanted. A shard that has another
+    /// fails the request with [`RequestError::SchemaChanged`].
+    pub revision: Option<u64>,
 }
 
 /// The result of a request for one row.
@@ -128,10 +132,9 @@ impl RowLocks {
                 ));
             }
         }
-        let options = LockOptions { stamp: 0, process_id: 0, timeout: None, reads: false };
         // Statements lock their unique values after their rows, and the table of entries is first.
         for (table, wants) in tables.into_values().rev() {
-            self.acquire(table, wants, options, &mut |_, _| true).await?;
+            self.acquire(table, wants, LockOptions::default(), &mut |_, _| true).await?;
         }
         Ok(())
     }
@@ -257,6 +260,12 @@ impl RowLocks {
         request.row_bytes = 0;
         drop(ledger);
         self.release_wants(released)
+    }
+
+    /// Identifies the transaction in a search that skips the rows which it cannot lock in a mode.
+    #[must_use]
+    pub fn skipper(&self, table: TableId, mode: RowMode) -> Skipper {
+        Skipper { table, owner: self.0.owner.id, mode }
     }
 
     /// Whether the transaction needs no further lock to use a row in a mode.

@@ -7,6 +7,7 @@ use breccia_shard::reduce::{Misfit, ReduceError};
 use breccia_store::{RowRef, StoreError};
 use bytes::Bytes;
 
+use super::execute::IsLocked;
 use super::{Answer, Refusal, Row, Search, Selection};
 use crate::limits::{
     BYTES_PER_STEP, COMPARISONS_PER_STEP, SELECTED_BYTES_MAX, SELECTED_ROWS_MAX,
@@ -22,6 +23,7 @@ pub(super) struct Collector<'s> {
     selection: &'s Selection,
     budget: &'s Budget,
     decoder: Decoder,
+    is_locked: &'s IsLocked<'s>,
     steps_per_row: usize,
     retries_per_byte: usize,
     rows_read_max: usize,
@@ -41,12 +43,18 @@ impl Budget {
 }
 
 impl<'s> Collector<'s> {
-    pub(super) fn new(selection: &'s Selection, budget: &'s Budget, decoder: Decoder) -> Self {
+    pub(super) fn new(
+        selection: &'s Selection,
+        budget: &'s Budget,
+        decoder: Decoder,
+        is_locked: &'s IsLocked<'s>,
+    ) -> Self {
         let expects_small = matches!(selection.search, Search::Ranges { expects_small: true, .. });
         Self {
             selection,
             budget,
             decoder,
+            is_locked,
             steps_per_row: 1 + selection.filter.tests() / TESTS_PER_STEP,
             retries_per_byte: selection.filter.retries(),
             rows_read_max: if expects_small { SMALL_TABLE_ROWS_MAX } else { usize::MAX },
@@ -60,7 +68,7 @@ impl<'s> Collector<'s> {
 
     /// Keeps a row if it passes the filter. `key` may supply its key without a copy.
     pub(super) fn accept(&mut self, row: RowRef<'_>, key: Option<&Bytes>) -> Result<(), Refusal> {
-        let Selection { shape, filter, limit, .. } = self.selection;
+        let Selection { shape, filter, limit, skipper, .. } = self.selection;
         self.rows_read += 1;
         if self.rows_read > self.rows_read_max {
             return Err(Refusal::NotSmall(shape.owner));
@@ -68,6 +76,9 @@ impl<'s> Collector<'s> {
         let comparisons = self.retries_per_byte.saturating_mul(row.key.len() + row.value.len());
         let matching = comparisons / COMPARISONS_PER_STEP;
         self.budget.spend(self.steps_per_row + matching + row.value.len() / BYTES_PER_STEP)?;
+        if skipper.is_some_and(|skipper| (self.is_locked)(skipper, row.key)) {
+            return Ok(());
+        }
         let values = self.decoder.decode(row).or(Err(Refusal::Unsupported))?;
         if !filter.holds(&shape.fields, &values).or(Err(Refusal::Unsupported))? {
             return Ok(());

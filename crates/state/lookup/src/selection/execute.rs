@@ -19,7 +19,7 @@ use breccia_types::validity::Validity;
 use breccia_types::{ShardId, TableView, Timestamp};
 
 use super::collector::{Budget, Collector};
-use super::{Answer, Refusal, Reply, Search, Selected, Selection, Shape, Stamp};
+use super::{Answer, Refusal, Reply, Search, Selected, Selection, Shape, Skipper, Stamp};
 use crate::index::{OnRow, ShardState};
 use crate::limits::{
     SELECTED_BYTES_MAX, SELECTED_ROWS_MAX, STEPS_AT_ONCE_MAX, STEPS_MAX, STEPS_PER_SEEK,
@@ -36,8 +36,12 @@ pub struct Snapshot<'r> {
     pub earlier: Option<Stamp>,
 }
 
+/// Tells whether a transaction would have to wait for the row with a key.
+pub(super) type IsLocked<'a> = dyn Fn(Skipper, &[u8]) -> bool + 'a;
+
 struct Execution<'r> {
     snapshots: &'r [Snapshot<'r>],
+    is_locked: &'r IsLocked<'r>,
     /// The stamp of each snapshot.
     stamps: Vec<(ShardId, Stamp)>,
     budget: Budget,
@@ -52,7 +56,8 @@ struct Indexed<'r> {
 }
 
 /// Answers the parts of some selections that concern the snapshots, which must be in ascending
-/// order of their shards. Unless the thread may wait, the budget is small.
+/// order of their shards. Unless the thread may wait, the budget is small. `is_locked` tells which
+/// rows to omit for a [`Skipper`].
 ///
 /// # Errors
 /// [`Refusal`].
@@ -61,6 +66,7 @@ pub fn execute(
     snapshots: &[Snapshot<'_>],
     now: Timestamp,
     may_wait: bool,
+    is_locked: &IsLocked<'_>,
 ) -> Reply {
     let mut stamps = Vec::with_capacity(snapshots.len());
     for Snapshot { shard, state, earlier } in snapshots {
@@ -70,7 +76,7 @@ pub fn execute(
         stamps.push((*shard, kept.unwrap_or(stamp)));
     }
     let budget = Budget(Cell::new(if may_wait { STEPS_MAX } else { STEPS_AT_ONCE_MAX }));
-    let execution = Execution { snapshots, stamps, budget };
+    let execution = Execution { snapshots, is_locked, stamps, budget };
     let mut answers = Vec::with_capacity(selections.len());
     let mut rows = 0;
     let mut bytes = 0;
@@ -93,7 +99,7 @@ impl<'r> Execution<'r> {
     fn answer(&self, selection: &Selection) -> Result<Option<Answer>, Refusal> {
         let Some(decoder) = self.decoder(selection)? else { return Ok(None) };
         let table = selection.shape.table;
-        let mut collector = Collector::new(selection, &self.budget, decoder);
+        let mut collector = Collector::new(selection, &self.budget, decoder, self.is_locked);
         match &selection.search {
             Search::Keys(keys) => {
                 for (shard, key) in keys {

@@ -5,7 +5,7 @@
 //! request     01 | count, (shard | flag [stamp] ...) | count, (selection ...)
 //! validity    applied | horizon; both zigzag, in microseconds | lease | flag: pending writes
 //! stamp       applied index | its timestamp | time; both zigzag, in microseconds
-//! selection   id | shape | search | filter | flag [limit]
+//! selection   id | shape | search | filter | flag [limit] | flag [table | owner | row mode]
 //! shape       table view | owner | flag [revision] | flag: rewritten | count, (field ...)
 //!             | count, (field's position | flag: descending | flag: nulls first ...)
 //! search      0 | count, (shard | key bytes ...)
@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use breccia_schema::{put_values, take_values};
 use breccia_types::kv::Direction;
+use breccia_types::lock::RowMode;
 use breccia_types::reduce::KeyRange;
 use breccia_types::validity::Validity;
 use breccia_types::wire::{DecodeError, Reader, Writer};
@@ -32,7 +33,7 @@ use bytes::Bytes;
 
 use super::{
     Answer, FieldOrder, Filter, Refusal, Reply, Request, Row, Search, Selected, Selection, Shape,
-    Stamp,
+    Skipper, Stamp,
 };
 use crate::{Choice, Field};
 
@@ -58,6 +59,7 @@ impl Request {
             self.put_search(to, &selection.search);
             put_filter(to, &selection.filter);
             to.put_option(selection.limit, Writer::put_count);
+            to.put_option(selection.skipper, put_skipper);
         });
         out.into()
     }
@@ -77,6 +79,7 @@ impl Request {
                 search: take_search(from)?,
                 filter: take_filter(from)?,
                 limit: from.take_option(Reader::take_number)?,
+                skipper: from.take_option(take_skipper)?,
             })
         })?;
         from.finish()?;
@@ -200,6 +203,20 @@ fn take_stamp(from: &mut Reader) -> Result<Stamp, DecodeError> {
     Ok(Stamp { applied, applied_at, now: Timestamp::from_micros(from.take_zigzag()?) })
 }
 
+fn put_skipper(to: &mut Writer<'_>, Skipper { table, owner, mode }: Skipper) {
+    to.put_varint(table.get().into());
+    to.put_varint(owner);
+    to.put_u8(mode as u8);
+}
+
+fn take_skipper(from: &mut Reader) -> Result<Skipper, DecodeError> {
+    let table = TableId::new(from.take_number()?);
+    let owner = from.take_varint()?;
+    let tag = from.take_u8()?;
+    let mode = RowMode::ALL.get(usize::from(tag)).ok_or_else(|| from.unknown("mode", tag))?;
+    Ok(Skipper { table, owner, mode: *mode })
+}
+
 fn put_shape(to: &mut Writer<'_>, shape: &Shape) {
     shape.table.put(to);
     to.put_varint(shape.owner.get().into());
@@ -312,14 +329,14 @@ mod tests {
     const REQUEST: &[u8] = b"\x01\x02\x03\x01\x09\x0c\x0e\x05\x00\x03\
         \x00\x10\x00\x00\x00\x10\x01\x02\x00\x02\x00\x05\x01n\x17\x01\x00\
             \x00\x02\x03\x01a\x05\x01b\
-            \x00\x00\x00\
+            \x00\x00\x00\x00\
         \x01\x11\x01\x00\x00\x11\x00\x00\x04\x01\x02\x04\x06\x01d\x07\x04\x01\x01\x03\x01\x00\
             \x01\x01\x05\x01p\x01\x02pa\x00\x01\x01\x00\
-            \x01\x03\x04\x01\x02x%\x05\x03\x01\x03\x00\x02\x02\x02\x02\x04\x01\x14\
+            \x01\x03\x04\x01\x02x%\x05\x03\x01\x03\x00\x02\x02\x02\x02\x04\x01\x14\x01\x11\x07\x03\
         \x02\x12\x02\x00\x00\x12\x00\x01\x02\x03\x07\x05count\x01\x07_number\x00\x01\x00\
             \x02\x01\x06\x01\x01n\x01\x00\x01\x01\x01p\x01\x01l\x01u\x01\x14\x01\x00\x01\x01\x00\
             \x00\x00\x00\x02\x03\x05\
-            \x02\x01\x01\x01\x00\x01\x02\x0e\x00";
+            \x02\x01\x01\x01\x00\x01\x02\x0e\x00\x00";
 
     #[test]
     fn a_request_has_a_stable_format_and_carries_only_the_parts_for_its_shards() {
@@ -333,6 +350,8 @@ mod tests {
             Search::Ranges { direction: Some(Direction::Reverse), .. }
         ));
         assert_eq!(by_range.limit, Some(20));
+        let skipper = Skipper { table: TableId::new(17), owner: 7, mode: RowMode::Update };
+        assert_eq!(by_range.skipper, Some(skipper));
 
         let part = Request { shards: vec![(ShardId::new(3), None)], ..request };
         let part = Request::decode(part.encode()).expect("decodes");
