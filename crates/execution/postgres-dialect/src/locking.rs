@@ -61,6 +61,8 @@ pub struct LockingQuery {
     /// Whether the query locks one table, and does not name it elsewhere. Omitting a row of that
     /// table then only removes the results that would lock it.
     pub names_table_once: bool,
+    /// Whether the query reads one table, and its condition only the columns of the primary key.
+    pub tests_only_key: bool,
     /// The statement with no row and with one row in the place of this query.
     filled: [OnceLock<Arc<Analyzed>>; 2],
 }
@@ -103,6 +105,7 @@ impl Analyzed {
             matches!(&*locking.tables, [only] if references(&mut query, &only.table) == 1);
         let new = LockingQuery {
             locking,
+            tests_only_key: tests_only_key(&query),
             candidates: Arc::new(Self::inner(query, &self.tables)),
             width,
             leaves_limit,
@@ -158,6 +161,18 @@ impl LockingQuery {
 fn parameter_row(first: usize, outputs: &[Output]) -> Query {
     let cell = |(at, output): (usize, &Output)| Expr::new(ExprKind::Parameter(at), output.ty);
     Query::unnamed(Vec::new(), Body::Values(vec![(first..).zip(outputs).map(cell).collect()]))
+}
+
+fn tests_only_key(query: &Query) -> bool {
+    let Body::Select(select) = &query.body else { return false };
+    let Some(Source::Table { table, columns, .. }) = &select.from else { return false };
+    let key = Vec::from_iter(table.primary_key().into_iter().filter_map(|at| columns.get(at)));
+    let is_other = |expr: &Expr| match expr.kind {
+        ExprKind::Column(id) => key.iter().all(|column| column.id != id),
+        ExprKind::Subquery(_) => true,
+        _ => false,
+    };
+    select.filter.as_ref().is_some_and(|filter| !filter.contains(&is_other))
 }
 
 /// Counts the places in which a query reads a table.

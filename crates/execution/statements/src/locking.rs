@@ -13,6 +13,7 @@ use breccia_postgres_dialect::locking::{LockedTable, LockingQuery, Patience};
 use breccia_postgres_dialect::write::{Isolation, outdated};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_resources::memory::Reservation;
+use breccia_types::kv::Row;
 use breccia_types::limits::TRANSACTION_COMMANDS_MAX;
 use breccia_types::lock::{RowMode, TableMode};
 use breccia_types::{Table, TableId};
@@ -163,28 +164,32 @@ impl<'a> Search<'a> {
             statements.check_may_write(&table.name)?;
             tables.push(table);
         }
+        let skips_locked = query.locking.tables.iter().all(|it| it.patience == Patience::Skip);
+        let locked = Locked { skips_locked, ..Locked::default() };
         let stamp = transaction.tick();
-        let locked = Locked::default();
-        let mut search = Self { statements, query, tables, transaction, request, stamp, locked };
-        search.locked.skips_locked = search.skips();
-        if let Some(row) = search.lock_by_key().await? {
-            search.locked.rows.push(row);
-            return Ok(search);
-        }
-        search.lock_tables().await?;
-        search.stamp = transaction.tick();
-        if let Some((table, locked)) = search.only_table().filter(|_| search.skips()) {
-            search.locked.skipper = Some(transaction.locks.skipper(table.id, locked.mode));
-        }
-        Ok(search)
+        Ok(Self { statements, query, tables, transaction, request, stamp, locked })
     }
 
-    async fn lock_tables(&self) -> Result<()> {
+    /// Returns the result, and those of its stored rows that the rest of the statement may reuse.
+    async fn run(&mut self) -> Result<(Rows, Vec<HeldRow>)> {
+        if let Some(row) = self.lock_by_key().await? {
+            self.locked.rows.push(row);
+            let (rows, held) = self.find_and_lock().await?;
+            if !rows.is_empty() {
+                return Ok((rows, held));
+            }
+            // The lock on the table has ended with that on the row.
+            self.locked.rows.clear();
+        }
         for table in &self.tables {
             let mode = TableMode::RowShare;
             self.statements.lock_for_use(self.transaction, table, mode, self.request).await?;
         }
-        Ok(())
+        self.stamp = self.transaction.tick();
+        let skipped = self.only_table().filter(|_| self.locked.skips_locked);
+        self.locked.skipper =
+            skipped.map(|(table, locked)| self.transaction.locks.skipper(table.id, locked.mode));
+        self.find_and_lock().await
     }
 
     /// Returns the locked table, if there is just one and the query names it once.
@@ -193,14 +198,16 @@ impl<'a> Search<'a> {
         first.filter(|_| self.query.names_table_once)
     }
 
-    /// Returns the result, and those of its stored rows that the rest of the statement may reuse.
-    async fn run(&self) -> Result<(Rows, Vec<HeldRow>)> {
+    async fn find_and_lock(&self) -> Result<(Rows, Vec<HeldRow>)> {
         let mut window = WINDOW_MIN;
         let (mut rows, offset) = loop {
             let memory = self.request.account.reservation();
             let parameters = self.parameters(window)?;
             let candidates = match collect(self.candidates(&parameters).await?, &memory).await {
-                Err(error) if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED && self.skips() => {
+                Err(error)
+                    if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED
+                        && self.locked.skips_locked =>
+                {
                     drop(memory);
                     break Box::pin(self.skip_many()).await?;
                 }
@@ -227,10 +234,6 @@ impl<'a> Search<'a> {
         }
         let keeps = |table, key: &Bytes| kept.contains(&(table, key.clone()));
         self.transaction.locks.release_from(self.stamp, keeps).done().await;
-        if rows.is_empty() {
-            // A row that was locked by its key no longer implies the lock on its table.
-            self.lock_tables().await?;
-        }
         rows.drain(..offset.min(rows.len()));
         let held = if self.query.is_outermost { Vec::new() } else { self.held_rows(&rows)? };
         rows.iter_mut().for_each(|row| row.truncate(self.query.width));
@@ -257,10 +260,6 @@ impl<'a> Search<'a> {
             append(&mut rows, locked, &memory).await?;
         }
         Ok((rows, offset))
-    }
-
-    fn skips(&self) -> bool {
-        self.query.locking.tables.iter().all(|it| it.patience == Patience::Skip)
     }
 
     /// Returns the parameters of the query for candidates.
@@ -343,38 +342,39 @@ impl<'a> Search<'a> {
             }
         }
         let options = self.request.lock_options(self.stamp);
-        let waits = locked.patience == Patience::Wait;
-        let results = self.transaction.lock_selected(table, &wishes, options, waits).await?;
+        let has_snapshot = self.transaction.has_snapshot();
         let mut decoder = RowDecoder::new(&locked.table);
-        for (((key, mode), shown), result) in wishes.into_iter().zip(shown).zip(results) {
-            let is_current = match &result.row {
-                _ if self.transaction.has_row(table.id, &key) => true,
-                None => false,
-                Some(row) => {
-                    // This mode allows updates, which are no reason to fail or to skip a row.
-                    let is_final =
-                        self.transaction.has_snapshot() || locked.patience == Patience::Skip;
-                    row.value == shown
-                        || (mode == RowMode::KeyShare && is_final)
-                        || decoder.shows(table, row, &shown)
-                }
-            };
+        // This mode allows updates, which are no reason to fail or to skip a row.
+        let ignores_updates =
+            locked.mode == RowMode::KeyShare && (has_snapshot || locked.patience == Patience::Skip);
+        let mut is_current = |at: usize, row: Option<&Row>| {
+            wishes.get(at).zip(shown.get(at)).is_some_and(|((key, _), shown)| {
+                self.transaction.has_row(table.id, key)
+                    || row.is_some_and(|row| {
+                        row.value == shown || ignores_updates || decoder.shows(table, row, shown)
+                    })
+            })
+        };
+        // No holder can undo a change since the snapshot.
+        let mut waits = |at, row: Option<&Row>| {
+            locked.patience == Patience::Wait && (!has_snapshot || is_current(at, row))
+        };
+        let results = self.transaction.lock_selected(table, &wishes, options, &mut waits).await?;
+        for (at, ((key, _), result)) in wishes.iter().zip(results).enumerate() {
             let verdict = match locked.patience {
                 Patience::NoWait if !result.is_granted => {
                     let message =
                         format!("could not obtain lock on row in relation \"{}\"", table.name);
                     return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
                 }
-                _ if !result.is_granted => Verdict::Skipped,
-                _ if is_current => Verdict::Locked,
-                _ if self.transaction.has_snapshot() => {
-                    return Err(conflict("a concurrent update"));
-                }
+                Patience::Skip if !result.is_granted => Verdict::Skipped,
+                _ if result.is_granted && is_current(at, result.row.as_ref()) => Verdict::Locked,
+                _ if has_snapshot => return Err(conflict("a concurrent update")),
                 // Its writer held it while this query ran.
                 Patience::Skip => Verdict::Skipped,
                 Patience::Wait | Patience::NoWait => return Ok(false),
             };
-            verdicts.insert(key, verdict);
+            verdicts.insert(key.clone(), verdict);
         }
         Ok(true)
     }

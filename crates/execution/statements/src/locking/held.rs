@@ -19,9 +19,10 @@ const BUFFERED_MAX: usize = 256;
 
 impl Search<'_> {
     /// Locks and reads the row in one call if the query names its key, which also locks the table.
-    /// This never waits for a holder, because the row may fail the query's other conditions.
+    /// This never waits, because a holder of the table can change what the query must read.
     pub(super) async fn lock_by_key(&self) -> Result<Option<HeldRow>> {
-        let Some((table, locked)) = self.only_table() else { return Ok(None) };
+        let only = self.only_table().filter(|_| self.query.tests_only_key);
+        let Some((table, locked)) = only else { return Ok(None) };
         let Some(revision) = self.reusable_revision(table, locked) else { return Ok(None) };
         let parameters = self.parameters(WINDOW_MIN)?;
         let reads =

@@ -1,5 +1,6 @@
 //! Locks the rows, unique values and tables that a transaction's statements use.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use breccia_node::{LockError, LockOptions, LockedRow, Releasing};
@@ -24,6 +25,9 @@ use crate::errors::{definite, error_of_lock};
 use crate::{Request, Statements};
 
 type Result<T, E = RequestError> = std::result::Result<T, E>;
+
+/// Decides whether to wait for a row that is taken, given its position and its committed value.
+type Waits<'a> = dyn FnMut(usize, Option<&Row>) -> bool + Send + 'a;
 
 impl Statements {
     /// Runs `lock table`.
@@ -169,7 +173,7 @@ impl Transaction {
         table: &Arc<Table>,
         rows: &[(Bytes, RowMode)],
         options: LockOptions,
-        waits: bool,
+        waits: &mut Waits<'_>,
     ) -> Result<Vec<LockedRow>, Error> {
         if rows.is_empty() {
             return Ok(Vec::new());
@@ -179,7 +183,7 @@ impl Transaction {
             Vec::from_iter(rows.iter().map(|(key, _)| placeholder(table, key.clone(), &action)));
         self.node.transactions().admit(table, &edits).await.map_err(definite)?;
         let options = LockOptions { reads: true, ..options };
-        let locked = self.lock_rows(table, rows, options, &mut |_, _| waits).await;
+        let locked = self.lock_rows(table, rows, options, waits).await;
         let locked = locked.map_err(failed_selection)?;
         self.reserve(0).await.map(|()| locked)
     }
@@ -266,7 +270,14 @@ impl Transaction {
             trial.may_change(edit, row[0].as_ref())
         };
         let rows = Vec::from_iter(edits.iter().map(|edit| (edit.key.clone(), mode_of(edit))));
-        let locked = self.lock_rows(table, &rows, options, &mut matters).await?;
+        // No holder can undo a change since the snapshot.
+        let mut waits = |at: usize, latest: Option<&Row>| {
+            let seen = visible.as_ref().and_then(|rows| rows.get(at)?.as_ref());
+            let is_outdated = seen.is_some_and(|it| latest.is_none_or(|row| row.value != it.value))
+                && edits.get(at).is_some_and(|edit| edit.action.if_absent == IfAbsent::Skip);
+            !is_outdated && matters(at, latest)
+        };
+        let locked = self.lock_rows(table, &rows, options, &mut waits).await?;
         let mut rows = Vec::from_iter(locked.into_iter().map(|it| it.row));
         let pairs = rows.iter_mut().zip(visible.iter().flatten()).zip(edits);
         for (at, ((latest, visible), edit)) in pairs.enumerate() {
@@ -325,7 +336,8 @@ impl Transaction {
             .map_err(failed_lock)
     }
 
-    /// Waits for the holders of `for key share` on rows whose unique values have changed.
+    /// Waits for the holders of `for key share` on rows whose unique values have changed. They may
+    /// still write such a row, so the statement gives it up meanwhile, and then fails like a guard.
     pub(super) async fn lock_rekeyed(
         &self,
         table: &Arc<Table>,
@@ -334,7 +346,15 @@ impl Transaction {
     ) -> Result<()> {
         let keys = keys.iter().filter(|key| self.needs_lock(table.id, key, RowMode::Delete));
         let rows = Vec::from_iter(keys.map(|key| (key.clone(), RowMode::Delete)));
-        self.lock_rows(table, &rows, options, &mut |_, _| true).await.map(drop)
+        let locked = self.lock_rows(table, &rows, options, &mut |_, _| false).await?;
+        if locked.iter().all(|it| it.is_granted) {
+            return Ok(());
+        }
+        let keys = HashSet::<_>::from_iter(rows.iter().map(|(key, _)| key));
+        let keeps = |of, key: &Bytes| of != table.id || !keys.contains(key);
+        self.locks.release_from(options.stamp, keeps).done().await;
+        self.lock_rows(table, &rows, options, &mut |_, _| true).await?;
+        Err(RequestError::GuardFailed { index: 0 })
     }
 
     async fn lock_rows(
@@ -342,7 +362,7 @@ impl Transaction {
         table: &Arc<Table>,
         rows: &[(Bytes, RowMode)],
         options: LockOptions,
-        waits: &mut (dyn FnMut(usize, Option<&Row>) -> bool + Send),
+        waits: &mut Waits<'_>,
     ) -> Result<Vec<LockedRow>> {
         self.buffer.lock().locked_tables.entry(table.id).or_insert_with(|| Arc::clone(table));
         let location = Location { table: table.to_ref(), partition: table.options.partition };

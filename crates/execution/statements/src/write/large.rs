@@ -217,7 +217,7 @@ impl Execution<'_> {
     ) -> Result<Vec<LockedRow>> {
         let options = self.request.lock_options(transaction.tick());
         self.request
-            .interruptible(transaction.lock_selected(&self.table, rows, options, true))
+            .interruptible(transaction.lock_selected(&self.table, rows, options, &mut |_, _| true))
             .await
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use breccia_node::{LockError, LockOptions};
 use breccia_postgres_dialect::write::Host;
-use breccia_postgres_dialect::write::Isolation::ReadCommitted;
+use breccia_postgres_dialect::write::Isolation::{ReadCommitted, RepeatableRead};
 use breccia_postgres_dialect::{Analyzed, QuerySyntax, analyze, local};
 use breccia_postgres_values::Value;
 use breccia_reader::Options;
@@ -57,6 +57,22 @@ async fn a_query_by_key_without_a_result_locks_its_table_but_no_row() {
     let waiting = client.start("select n from t where id = 99 for update").await;
     script(&holder, "commit").await;
     assert_eq!(waiting.await.unwrap(), "99");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_since_the_snapshot_fails_without_waiting_for_the_holder() {
+    let client = Client::new(&node().await);
+    script(&client, FILL).await;
+    for sql in ["select n from t where id = 1 for update", "delete from t where id = 1"] {
+        let late = client.begin(RepeatableRead);
+        script(&late, "select n from t where id = 2").await;
+        script(&client, "update t set n = n + 1 where id = 1").await;
+        let holder = begin(&client, "select n from t where id = 1 for share").await;
+        let running = late.start(sql).await;
+        assert!(running.is_finished(), "{sql}");
+        assert_eq!(running.await.unwrap(), "error 40001", "{sql}");
+        script(&holder, "commit").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
