@@ -361,16 +361,16 @@ impl<'a> Search<'a> {
         };
         let results = self.transaction.lock_selected(table, &wishes, options, &mut waits).await?;
         for (at, ((key, _), result)) in wishes.iter().zip(results).enumerate() {
+            let is_current = is_current(at, result.row.as_ref());
             let verdict = match locked.patience {
                 Patience::NoWait if !result.is_granted => {
                     let message =
                         format!("could not obtain lock on row in relation \"{}\"", table.name);
                     return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
                 }
-                Patience::Skip if !result.is_granted => Verdict::Skipped,
-                _ if result.is_granted && is_current(at, result.row.as_ref()) => Verdict::Locked,
-                _ if has_snapshot => return Err(conflict("a concurrent update")),
-                // Its writer held it while this query ran.
+                _ if has_snapshot && !is_current => return Err(conflict("a concurrent update")),
+                _ if result.is_granted && is_current => Verdict::Locked,
+                // Another transaction holds it, or did while this query ran.
                 Patience::Skip => Verdict::Skipped,
                 Patience::Wait | Patience::NoWait => return Ok(false),
             };

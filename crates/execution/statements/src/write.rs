@@ -263,7 +263,8 @@ impl Execution<'_> {
         let mut had_duplicate = false;
         loop {
             // A statement by key reads no row before it locks it, and that locks the table too.
-            if !is_by_key {
+            // Without a transaction, it could not make up for that after it has found no row.
+            if !is_by_key || is_alone {
                 self.lock_table(transaction).await?;
             }
             match self.attempt_locked(transaction, &mut had_duplicate).await? {

@@ -54,13 +54,17 @@ impl Transaction {
         if result.is_err() {
             self.undo_edits(mark);
         }
-        let overlay = self.buffer.lock().overlay.clone();
-        let keeps = |of, key: &Bytes| match &result {
-            Ok(()) => of != table.id || keeps_all || overlay.get(of, key).is_some(),
-            Err(RequestError::TransactionTooLarge { .. }) => false,
-            Err(_) => of == table.id,
+        let releasing = {
+            let buffer = self.buffer.lock();
+            let latest = |key: &Bytes| buffer.logs.get(&table.id)?.latest(key).map(|it| it.stamp);
+            let keeps = |of, key: &Bytes| match &result {
+                Ok(()) => of != table.id || keeps_all || latest(key) > Some(mark),
+                Err(RequestError::TransactionTooLarge { .. }) => false,
+                Err(_) => of == table.id,
+            };
+            self.locks.release_from(trial.options.stamp, keeps)
         };
-        self.locks.release_from(trial.options.stamp, keeps).done().await;
+        releasing.done().await;
         result.map(|()| trial.changed)
     }
 

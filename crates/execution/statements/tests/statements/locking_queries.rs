@@ -1,4 +1,4 @@
-//! The ways in which a locking query saves calls, none of which may change its result.
+//! The ways in which statements save calls for their locks, none of which may change a result.
 
 use std::sync::Arc;
 
@@ -60,10 +60,24 @@ async fn a_query_by_key_without_a_result_locks_its_table_but_no_row() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_write_by_key_waits_for_a_table_lock_although_its_row_is_absent() {
+    let client = Client::new(&node().await);
+    script(&client, FILL).await;
+    let holder = begin(&client, "lock table t in share mode\ninsert into t values (99, 99)").await;
+    let waiting = client.start("delete from t where id = 99").await;
+    script(&holder, "commit").await;
+    assert_eq!(waiting.await.unwrap(), "DELETE 1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_change_since_the_snapshot_fails_without_waiting_for_the_holder() {
     let client = Client::new(&node().await);
     script(&client, FILL).await;
-    for sql in ["select n from t where id = 1 for update", "delete from t where id = 1"] {
+    for sql in [
+        "select n from t where id = 1 for update",
+        "select n from t for update skip locked",
+        "delete from t where id = 1",
+    ] {
         let late = client.begin(RepeatableRead);
         script(&late, "select n from t where id = 2").await;
         script(&client, "update t set n = n + 1 where id = 1").await;
