@@ -126,9 +126,9 @@ async fn a_full_disk_leaves_a_large_transaction_whole_or_absent_and_only_delays_
     let directory = tempfile::tempdir().expect("a directory");
     let node = open(directory.path(), None).await;
     let table = create(&node, "t", "plain").await;
+    let uncommitted = spills::spill(&node, &table, &[4, 6].map(key), "open").await;
     let committed = spills::spill(&node, &table, &[0, 2].map(key), "decided").await;
     spills::decide(&node, &committed).await;
-    let uncommitted = spills::spill(&node, &table, &[4, 6].map(key), "open").await;
     node.shutdown().await;
     drop((committed, uncommitted, node));
 
