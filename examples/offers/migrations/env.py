@@ -10,8 +10,6 @@ with connect().connect() as connection:
         connection=connection,
         target_metadata=Base.metadata,
         version_table="offers_version",
-        # A rollback does not undo `alter table`, so each completed migration is recorded at once.
-        transaction_per_migration=True,
         # Autogenerate would otherwise drop the cluster's other tables, such as `redis`.
         include_name=lambda name, kind, _: kind != "table" or name in Base.metadata.tables,
     )

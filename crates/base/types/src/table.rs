@@ -36,6 +36,8 @@ pub const UNIQUE_ENTRIES_TABLE_ID: TableId = TableId::new(8);
 pub const ADVISORY_LOCKS_TABLE_ID: TableId = TableId::new(9);
 /// The table of the writes that large transactions have spilled to the shards.
 pub const SPILLS_TABLE_ID: TableId = TableId::new(10);
+/// The id of the unnamed table whose only row has the verdict on the latest migration.
+pub const VERDICTS_TABLE_ID: TableId = TableId::new(11);
 /// The lowest id of a user-created table.
 pub const FIRST_USER_TABLE_ID: TableId = TableId::new(16);
 

@@ -64,16 +64,25 @@ fn row_locks_exclude_queue_and_end_with_deadlocks_timeouts_and_their_clients() {
 
 #[test]
 fn generated_schedules_wait_and_end_as_in_postgresql() {
+    compare_with_postgresql("postgres_schedules.py --seed 1 --schedules 40 --limit 3");
+}
+
+#[test]
+fn generated_migrations_commit_and_roll_back_as_in_postgresql() {
+    compare_with_postgresql("postgres_migrations.py --seed 1 --rounds 6");
+}
+
+fn compare_with_postgresql(script: &str) {
     const COMPARE: &str = r#"
         set -e
         . tools/servers/postgres.sh
         need_postgres "$1"
-        tools/interop.sh postgres_schedules.py --seed 1 --schedules 40 --limit 3
+        tools/interop.sh "${@:2}"
     "#;
     let programs = tempfile::tempdir().expect("a folder");
     let mut command = Command::new("bash");
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-    command.args(["-c", COMPARE, "compare"]).arg(programs.path());
+    command.args(["-c", COMPARE, "compare"]).arg(programs.path()).args(script.split(' '));
     let ended = command.env("BRECCIA", env!("CARGO_BIN_EXE_breccia")).output().expect("starts");
     let report = String::from_utf8_lossy(&ended.stdout);
     assert!(ended.status.success(), "{report}{}", String::from_utf8_lossy(&ended.stderr));

@@ -5,7 +5,6 @@ mod indexes;
 mod tables;
 
 mod draft;
-mod dropped;
 mod options;
 
 mod expressions;
@@ -138,6 +137,8 @@ pub enum Action {
     Lock { tables: Vec<String>, mode: TableMode, waits: bool },
     /// Creates an index on these columns.
     CreateIndex { index: IndexName, columns: Vec<String> },
+    /// Gives another name to an index that is not unique.
+    RenameIndex { index: IndexName, to: String },
     /// Drops these distinct indexes.
     DropIndexes(Vec<IndexName>),
 }
@@ -168,8 +169,6 @@ pub struct SchemaChange {
     pub partition: Partition,
     /// Whether a `using` clause asks to truncate strings, which a rewrite cannot do.
     pub truncates: bool,
-    /// Whether the change only frees a name, after which the statement must be analyzed again.
-    pub is_preliminary: bool,
 }
 
 /// Identifies an index.

@@ -12,7 +12,7 @@ use breccia_lookup::KeySet;
 use breccia_node::typed::TableNames;
 use breccia_node::{OwnSpills, TransactionSnapshot};
 use breccia_postgres_values::{Error, Result, SqlState};
-use breccia_schema::Schema;
+use breccia_schema::{Schema, committed_revision};
 use breccia_types::kv::Row;
 use breccia_types::{Table, TableId};
 use bytes::Bytes;
@@ -116,7 +116,7 @@ impl Overlay {
         revision: Option<u64>,
     ) -> Result<Option<&Arc<TransactionSnapshot>>> {
         let snapshot = self.snapshot_of(table);
-        if snapshot.is_none_or(|it| it.has(table, revision)) {
+        if snapshot.is_none_or(|it| it.has(table, revision.map(committed_revision))) {
             return Ok(snapshot);
         }
         let message = format!(

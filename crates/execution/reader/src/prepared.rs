@@ -6,7 +6,7 @@ use breccia_lookup::{Decoder, Field, FieldOrder, PrimaryKey, Shape, modifier_of}
 use breccia_node::Node;
 use breccia_postgres_dialect::reading::{Access, Path};
 use breccia_postgres_dialect::{TableColumn, UserTable};
-use breccia_schema::{KeyCodec, Schema};
+use breccia_schema::{KeyCodec, Schema, committed_revision};
 use breccia_shard::unique::ENTRIES;
 use breccia_types::{Index, Retention, Table, TableView};
 
@@ -53,8 +53,8 @@ impl Prepared {
         let shape = Shape {
             table: table.view(),
             owner: table.id,
-            revision: schema.as_ref().map(|schema| schema.revision),
-            is_rewritten: schema.as_ref().is_some_and(|schema| !schema.rewrites().is_empty()),
+            revision: schema.as_ref().map(|schema| committed_revision(schema.revision)),
+            rewritten: schema.clone().filter(|schema| !schema.rewrites().is_empty()),
             fields: fields.collect::<Option<_>>()?,
             order: order.collect::<Option<_>>()?,
         };
@@ -63,7 +63,7 @@ impl Prepared {
         let mut indexes = node.catalog().indexes_of(table.id);
         indexes
             .retain(|index| index.columns.first().and_then(|it| read_column(&it.name)).is_some());
-        let has_entries = matches!(access.path, Path::Unique(_)) && !shape.is_rewritten;
+        let has_entries = matches!(access.path, Path::Unique(_)) && shape.rewritten.is_none();
         Some(Self {
             table: Arc::clone(table),
             entries: has_entries.then(|| Arc::new(entries_of(&shape))),
@@ -79,8 +79,7 @@ impl Prepared {
 
     /// Returns a decoder for the rows that this node supplies.
     pub(crate) fn decoder(&self) -> Decoder {
-        let rewritten = self.schema.clone().filter(|_| self.shape.is_rewritten);
-        Decoder::new(self.table.id, Arc::clone(&self.shape.fields), rewritten)
+        Decoder::new(self.table.id, Arc::clone(&self.shape.fields), self.shape.rewritten.clone())
     }
 }
 
@@ -101,7 +100,7 @@ fn entries_of(rows: &Shape) -> Shape {
         table: TableView { id: entries.id, kind: entries.kind, retention: Retention::default() },
         owner: rows.owner,
         revision: rows.revision,
-        is_rewritten: false,
+        rewritten: None,
         fields: [Field::Bytes].into(),
         order: Vec::new(),
     }

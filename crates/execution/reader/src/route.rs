@@ -89,7 +89,7 @@ impl Route {
         else {
             return Self::Ranges(keys, direction);
         };
-        if prepared.schema.is_some() && !prepared.shape.is_rewritten {
+        if prepared.schema.is_some() && prepared.shape.rewritten.is_none() {
             choice.assume_typed();
         }
         Self::Index(keys, choice)

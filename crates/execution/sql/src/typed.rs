@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use breccia_node::Node;
-use breccia_schema::{Rewrite, Schema};
+use breccia_schema::{Rewrite, Schema, committed_revision, is_draft};
 use breccia_shard::reduce::{ReduceError, Rows};
 use breccia_shard::schema_rules::{revision_in, schema_in};
 use breccia_shard::typed::RowCodec;
@@ -40,11 +40,13 @@ pub(crate) fn rewriter(scan: &Scan, rows: &Rows<'_>) -> Result<Option<RowCodec>,
     let id = scan.table.id;
     let (shard, _) = rows.shard();
     let planned = scan.typed.as_ref();
-    let installed = if revision_in(shard, id)? == planned.map(|schema| schema.revision) {
+    let revision = planned.map(|schema| committed_revision(schema.revision));
+    let installed = if revision_in(shard, id)? == revision {
         planned.cloned()
     } else {
         let installed = schema_in(shard, id)?;
-        if !can_serve(installed.as_deref(), scan) {
+        let is_committing = installed.as_ref().is_some_and(|schema| is_draft(schema.revision));
+        if is_committing || !can_serve(installed.as_deref(), scan) {
             return Err(ReduceError::Stated(RequestError::SchemaChanged { id }));
         }
         installed

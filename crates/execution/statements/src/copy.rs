@@ -53,7 +53,6 @@ impl Statements {
             {
                 self.node.access().check_right_on(Right::Write, name).map_err(definite)?;
             }
-            target.table.check_insertable()?;
             let own = self.within(request);
             let node = &own.as_deref().unwrap_or(self).node;
             let table = node.table(name).await.map_err(definite)?;

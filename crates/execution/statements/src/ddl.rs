@@ -5,11 +5,16 @@
 mod alter;
 mod block;
 mod copies;
+mod drafts;
 mod indexes;
+mod locks;
+mod stored;
 
 use breccia_node::typed::Definition;
 use breccia_postgres_dialect::ddl::{self, Action, Ddl, DdlSyntax, Defined, NewTable};
+use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::{Error, Result, Type};
+use breccia_schema::Change;
 use breccia_types::RequestError;
 use futures::FutureExt;
 
@@ -51,21 +56,6 @@ impl Statements {
         types: &[Option<Type>],
         request: Request<'_>,
     ) -> Result<Defined> {
-        let result = self.try_define(syntax, types, request).await;
-        let Some(transaction) = request.transaction else { return result };
-        // After `Outdated`, the next attempt must know what this one has committed.
-        if matches!(result, Ok(Defined::Done { .. })) {
-            transaction.forget_early_commit();
-        }
-        result.map_err(|error| transaction.definition_error(error))
-    }
-
-    async fn try_define(
-        &self,
-        syntax: &DdlSyntax,
-        types: &[Option<Type>],
-        request: Request<'_>,
-    ) -> Result<Defined> {
         self.sql.check_available().await?;
         let done = Defined::Done { tag: syntax.tag().to_owned(), count: 0 };
         if syntax.tag() != "ALTER TABLE" {
@@ -78,6 +68,7 @@ impl Statements {
             self.await_pass(pass, request).await?;
             return Ok(done);
         }
+        let is_setval = syntax.returned_value().is_some();
         let syntax = syntax.clone();
         let types = types.to_vec();
         let Ddl { action, notices } =
@@ -87,8 +78,8 @@ impl Statements {
         let block =
             request.transaction.map(|transaction| Block { statements, transaction, request });
         let performing = match &block {
-            Some(block) => block.perform(action).boxed(),
-            None => self.perform(action, request).boxed(),
+            Some(block) => block.perform(action, is_setval).boxed(),
+            None => self.perform_alone(action, request).boxed(),
         };
         let result = match request.context().scope(performing).await {
             Ok(None) => Ok(done),
@@ -105,7 +96,28 @@ impl Statements {
         result
     }
 
-    /// Returns the number of rows, if the action stores the result of a query.
+    /// Performs a statement that is all of its transaction. Returns the number of rows, if it stores
+    /// the result of a query.
+    async fn perform_alone(
+        &self,
+        action: Action,
+        request: Request<'_>,
+    ) -> Result<Option<u64>, Failure> {
+        let own = self.begin(Isolation::ReadCommitted, request.account);
+        let performing = async {
+            if !needs_block(&action) {
+                self.lock_for(&action, &own, false, request).await?;
+                return self.perform(action, request).await;
+            }
+            reject_id(request, "renaming an index, or changing a primary key or a shard key")?;
+            Block { statements: self, transaction: &own, request }.perform(action, false).await?;
+            Ok(self.commit_definitions(&own, request).await.map(|()| None)?)
+        };
+        let result = performing.await;
+        own.locks.release_all(false).done().await;
+        result
+    }
+
     async fn perform(&self, action: Action, request: Request<'_>) -> Result<Option<u64>, Failure> {
         let tables = self.node.typed_tables();
         match action {
@@ -145,9 +157,20 @@ impl Statements {
             Action::CreateIndex { index, columns } => {
                 self.create_index(&index, &columns, request).await?
             }
+            Action::RenameIndex { .. } => {
+                return Err(Error::internal("a rename needs a transaction").into());
+            }
             Action::DropIndexes(indexes) => self.drop_indexes(&indexes).await?,
         }
         Ok(None)
+    }
+}
+
+/// Whether an action has no online form, and so runs as a transaction block.
+fn needs_block(action: &Action) -> bool {
+    match action {
+        Action::Alter(change) => matches!(change.schema.change, Some(Change::Rekey { .. })),
+        action => matches!(action, Action::RenameIndex { .. }),
     }
 }
 

@@ -72,27 +72,3 @@ pub(crate) fn unknown_outcome(cause: impl Display) -> Error {
     let message = format!("the statement may or may not have taken effect: {cause}");
     Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
 }
-
-/// Keeps a client from repeating work of which a part is committed.
-pub(crate) fn partly_done(cause: &Error, done: &str) -> Error {
-    let message = format!("the transaction has partly taken effect: {}", cause.message());
-    let detail = format!("Committed: {done}. The next step failed with {}.", cause.state());
-    Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).with_detail(detail)
-}
-
-#[cfg(test)]
-mod tests {
-    use breccia_types::ShardId;
-
-    use super::*;
-
-    #[test]
-    fn a_timeout_is_an_unknown_outcome_only_once_a_change_was_sent() {
-        let shard = ShardId::new(1);
-        for error in [RequestError::DeadlineExceeded, RequestError::OutcomeUnknown { shard }] {
-            assert_eq!(definite(error.clone()).state().as_str(), "40001");
-            assert_eq!(error_of(error).state().as_str(), "40003");
-        }
-        assert_eq!(error_of(RequestError::LockTimeout { shard }).state().as_str(), "40001");
-    }
-}

@@ -11,7 +11,6 @@ mod commit;
 mod log;
 mod neighbors;
 
-mod backfill;
 mod definitions;
 mod publish;
 
@@ -32,7 +31,7 @@ pub(crate) use self::commit::conflict;
 use self::definitions::Definitions;
 pub(crate) use self::locks::mode_of;
 use self::log::{ENTRY_BYTES, Log};
-pub(crate) use self::publish::{STORE_SIZE, without_columns};
+pub(crate) use self::publish::STORE_SIZE;
 use self::spill::SpilledTable;
 use crate::Statements;
 use crate::request::grow;
@@ -98,6 +97,7 @@ impl Transaction {
     /// Returns the present rows, for a query. Later statements do not change the result.
     #[must_use]
     pub fn overlay(&self) -> Overlay {
+        self.follow_rewrites();
         let names = self.names();
         let buffer = &*self.buffer.lock();
         self.memory.set(self.memory_bytes(buffer));
@@ -114,12 +114,6 @@ impl Transaction {
     fn written_tables(&self) -> Vec<TableId> {
         let buffer = self.buffer.lock();
         buffer.logs.keys().chain(buffer.spilled.keys()).copied().collect()
-    }
-
-    fn has_deleted(&self) -> bool {
-        let buffer = self.buffer.lock();
-        buffer.logs.values().any(Log::has_deleted)
-            || buffer.spilled.values().any(|it| it.has_deleted)
     }
 
     pub(crate) fn size(&self) -> Size {
@@ -139,17 +133,17 @@ impl Transaction {
         buffer.clock
     }
 
-    /// Undoes the changes after a [savepoint](Transaction::savepoint), or all for zero, and returns
-    /// warnings. The locks since then are released.
-    pub fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {
-        let warnings = self.definitions.lock().roll_back_to(mark)?;
+    /// Undoes the changes after a [savepoint](Transaction::savepoint), or all for zero. The locks
+    /// since then are released.
+    pub fn roll_back_to(&self, mark: u64) -> Result<()> {
+        self.definitions.lock().roll_back_to(mark)?;
         self.undo(mark);
-        Ok(warnings)
+        Ok(())
     }
 
     /// Undoes the writes after a mark, and releases the locks since then.
     pub(crate) fn undo(&self, mark: u64) {
-        self.release_after(mark);
+        self.release_locks_after(mark);
         self.undo_edits(mark);
         self.release_savepoints(mark);
     }

@@ -87,6 +87,7 @@ impl Statements {
         };
         Box::pin(async move {
             transaction.store_copies().await?;
+            transaction.install_draft(TableId::new(write.table.id)).await?;
             own.run_write(write, request).await
         })
     }

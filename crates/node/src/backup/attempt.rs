@@ -23,6 +23,9 @@ use super::scheduler::{CANCELED, Coordinator, INTERRUPTED, WorkError};
 use super::{BackupError, BackupProgress};
 use crate::cut::{Cut, CutGuard, CutId, Unfinished, missing_finishes};
 
+/// How often a backup tries to find a moment at which no migration commits.
+const CUTS_MAX: usize = 8;
+
 /// How long a backup waits for every shard to have a leader. An election takes less time.
 const LEADERS_WITHIN: Duration = Duration::from_secs(10);
 /// How long an interrupted backup waits for that at least, because a node may be restarting.
@@ -199,7 +202,7 @@ impl BackupAttempt<'_> {
 
     async fn cut(&self, senders: &mut Senders) -> Result<(Cut, CutGuard), String> {
         loop {
-            let cut = self.coordinator.cuts.cut_for_backup(senders.clone()).await;
+            let cut = self.cut_between_migrations(senders).await;
             // No split begins during a backup, but one may have begun just before it.
             let placement = self.coordinator.meta.cluster.placement();
             if cut.is_ok() || !senders.keys().any(|shard| placement.has_ended(*shard)) {
@@ -207,6 +210,27 @@ impl BackupAttempt<'_> {
             }
             *senders = self.choose_senders().await?;
         }
+    }
+
+    /// A table cannot be restored from a cut that has the rows of a migration, but not its schema.
+    async fn cut_between_migrations(&self, senders: &Senders) -> Result<(Cut, CutGuard), String> {
+        let meta = &self.coordinator.meta;
+        let migrations = async || match meta.current_state().await {
+            Ok(state) => Ok(state.rules.migrations.clone()),
+            Err(error) => Err(error.to_string()),
+        };
+        for _ in 0..CUTS_MAX {
+            let before = migrations().await?;
+            if before.prepared.is_some() {
+                let deadline = crate::base::context::deadline();
+                meta.await_migration(deadline).await.map_err(|error| error.to_string())?;
+            }
+            let cut = self.coordinator.cuts.cut_for_backup(senders.clone()).await?;
+            if migrations().await?.last_number == before.last_number {
+                return Ok(cut);
+            }
+        }
+        Err(format!("transactions altered tables during each of {CUTS_MAX} attempts"))
     }
 
     fn jobs(&self, attempt: &Attempt, cut: CutId, senders: &Senders) -> BTreeMap<NodeId, Job> {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use breccia_meta::MetaWrite;
+use breccia_meta::rules::typed::migrations::MigrationStep;
 use breccia_meta::rules::typed::{BlockChange, TypedChange};
 use breccia_meta::rules::{PassStep, RulesChange};
 use breccia_types::LogIndex;
@@ -72,6 +73,9 @@ pub(crate) const fn is_visible(write: &MetaWrite) -> bool {
                         | TypedChange::Freeze(_)
                         | TypedChange::Discard(_)
                         | TypedChange::Block(BlockChange::Keep { .. })
+                        | TypedChange::Migrate(
+                            MigrationStep::Draft { .. } | MigrationStep::EndDraft(_)
+                        )
                 }
         ),
         _ => true,

@@ -39,11 +39,33 @@ impl MetaLog {
     /// succeeds, the change is visible on this node, and to statements on any node. If this node
     /// cannot catch up with the change, the outcome is unknown.
     pub(crate) async fn change(&self, write: &MetaWrite) -> Result<MetaReply, RequestError> {
-        let reply = self.commit(breccia_meta::encode_write(write)).await?;
+        let deadline = context::write_deadline();
+        let reply = loop {
+            match self.commit(breccia_meta::encode_write(write)).await? {
+                MetaReply::Refused { refusal: MetaRefusal::Migrating } => {
+                    self.await_migration(deadline).await?;
+                }
+                reply => break reply,
+            }
+        };
         if is_visible(write) {
             self.announce().await;
         }
         Ok(reply)
+    }
+
+    /// Waits until the prepared migration is finished, if this node knows of one.
+    pub(crate) async fn await_migration(&self, deadline: Instant) -> Result<(), RequestError> {
+        let number_in =
+            |state: &ClusterState| state.rules.migrations.prepared.as_ref().map(|it| it.number);
+        let awaited = number_in(self.cluster.known_state()?.as_ref());
+        let patience = deadline.saturating_duration_since(Instant::now()).mul_f32(0.9);
+        let is_finished = |state: &ClusterState| awaited.is_none() || number_in(state) != awaited;
+        if self.cluster.wait_until(patience, is_finished).await && Instant::now() < deadline {
+            return Ok(());
+        }
+        let reason = "a transaction that has altered tables is still committing".to_owned();
+        Err(RequestError::ShardUnavailable { shard: ShardId::META, reason })
     }
 
     /// Like [`MetaLog::change`], for an encoded command that statements can see.

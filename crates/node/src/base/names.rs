@@ -1,16 +1,32 @@
-//! The names that a transaction block has given to private copies, or taken from tables.
+//! The tables as a transaction block has defined them.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use breccia_meta::rules::typed::private_name;
-use breccia_types::{RequestError, Table, TableId};
+use breccia_meta::MetaWrite;
+use breccia_meta::rules::typed::migrations::MigrationStep;
+use breccia_meta::rules::typed::{TypedChange, mirrored, private_name};
+use breccia_meta::rules::{ListedIndex, RulesChange};
+use breccia_schema::Schema;
+use breccia_types::{IndexId, RequestError, Table, TableId};
 
+use super::catalog::Catalog;
+use super::meta::MetaLog;
 use super::view::ClusterView;
 
-/// The names that mean something else in a transaction block than outside it.
+/// The pause after a failed attempt to end a draft.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The names and tables that differ between a transaction block and its outside.
 #[derive(Debug, Clone, Default)]
-pub struct TableNames(pub(crate) BTreeMap<String, Binding>);
+pub struct TableNames {
+    pub(crate) bindings: BTreeMap<String, Binding>,
+    /// A live table keeps its draft after it has lost its name, because that keeps it frozen.
+    pub(crate) drafts: BTreeMap<TableId, Arc<Draft>>,
+}
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Binding {
@@ -22,16 +38,37 @@ pub(crate) struct Binding {
     pub(crate) must_be_empty: bool,
 }
 
+/// The schema and the indexes that a block has given a live table or a private copy.
+#[derive(Debug, Clone)]
+pub(crate) struct Draft {
+    pub(crate) name: String,
+    /// The revision of the committed schema, if the table is typed.
+    pub(crate) revision: Option<u64>,
+    pub(crate) former_indexes: Vec<IndexId>,
+    /// `None` while only the indexes have changed.
+    pub(crate) schema: Option<(Arc<Schema>, Arc<Lease>)>,
+    pub(crate) indexes: Vec<ListedIndex>,
+}
+
+/// Ends the freeze of a drafted table when it is dropped.
+pub(crate) struct Lease {
+    pub(crate) id: u64,
+    /// The revision that the shards enforce, [`Lease::UNSENT`] or [`Lease::UNKNOWN`].
+    pub(crate) installed: AtomicU64,
+    pub(crate) meta: MetaLog,
+    pub(crate) catalog: Arc<dyn Catalog>,
+}
+
 impl TableNames {
-    /// Returns the names in alphabetical order.
+    /// Returns the names that the block has given or taken, in alphabetical order.
     pub fn all(&self) -> impl ExactSizeIterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+        self.bindings.keys().map(String::as_str)
     }
 
     /// Whether the block has changed the meaning of a name.
     #[must_use]
     pub fn contains(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+        self.bindings.contains_key(name)
     }
 
     /// Returns the private copies that have names.
@@ -43,29 +80,38 @@ impl TableNames {
     /// Returns the private copy that has this name.
     #[must_use]
     pub fn copy(&self, name: &str) -> Option<TableId> {
-        self.0.get(name)?.copy.as_deref().copied()
+        self.bindings.get(name)?.copy.as_deref().copied()
     }
 
     /// Returns the live table that loses this name at the commit.
     #[must_use]
     pub fn replaced(&self, name: &str) -> Option<TableId> {
-        self.0.get(name)?.live
+        self.bindings.get(name)?.live
     }
 
-    /// Removes and returns the names whose publication discards no rows.
+    /// Returns the tables that the block has altered and still sees, with their names.
+    pub fn altered(&self) -> impl Iterator<Item = (TableId, &str)> {
+        let all = self.drafts.iter().map(|(id, draft)| (*id, draft.name.as_str()));
+        all.filter(|(id, name)| !self.contains(name) || self.copy(name) == Some(*id))
+    }
+
+    /// Returns the schema that the block has drafted for a table.
     #[must_use]
-    pub fn take_additions(&mut self) -> Self {
-        let mut added = self.clone();
-        added.0.retain(|_, binding| binding.live.is_none() || binding.must_be_empty);
-        self.0.retain(|name, _| !added.contains(name));
-        added
+    pub fn schema(&self, table: TableId) -> Option<&Arc<Schema>> {
+        self.drafts.get(&table)?.schema.as_ref().map(|(schema, _)| schema)
+    }
+
+    /// Returns the number of names and drafts.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        self.bindings.len() + self.drafts.len()
     }
 
     /// Returns the table with this name. A private copy is described under that name, so that
     /// permissions and errors refer to it.
     pub(crate) fn table(&self, view: &ClusterView, name: &str) -> Result<Arc<Table>, RequestError> {
         if !self.contains(name) {
-            return view.table(name);
+            return view.table(name).map(|table| self.drafted(table));
         }
         let unknown = || RequestError::UnknownTable { name: name.to_owned() };
         let id = self.copy(name).ok_or_else(unknown)?;
@@ -73,15 +119,62 @@ impl TableNames {
         // A cursor can outlive the commit.
         let found = state.tables.get(&private_name(name, id)).or_else(|| state.tables.get(name));
         let table = found.filter(|table| table.id == id).ok_or_else(unknown)?;
-        Ok(Arc::new(Table { name: name.to_owned(), ..Table::clone(table) }))
+        Ok(self.drafted(Arc::new(Table { name: name.to_owned(), ..Table::clone(table) })))
     }
 
     /// Returns all tables, sorted by name.
     pub(crate) fn tables(&self, view: &ClusterView) -> Vec<Arc<Table>> {
-        let mut tables = view.tables();
-        tables.retain(|table| !self.contains(&table.name));
+        let shared = view.tables().into_iter().filter(|table| !self.contains(&table.name));
+        let mut tables = Vec::from_iter(shared.map(|table| self.drafted(table)));
         tables.extend(self.all().filter_map(|name| self.table(view, name).ok()));
         tables.sort_by(|left, right| left.name.cmp(&right.name));
         tables
     }
+
+    fn drafted(&self, table: Arc<Table>) -> Arc<Table> {
+        let Some(schema) = self.schema(table.id) else { return table };
+        let options = mirrored(table.options.clone(), schema);
+        Arc::new(Table { options, ..Table::clone(&table) })
+    }
+}
+
+impl Lease {
+    /// The meta shard has never received a draft with this lease, or has published it.
+    pub(crate) const UNSENT: u64 = 0;
+    /// The last attempt to install a draft has failed.
+    pub(crate) const UNKNOWN: u64 = 1;
+
+    pub(crate) fn is_sent(&self) -> bool {
+        self.installed.load(Ordering::Relaxed) != Self::UNSENT
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        if !self.is_sent() || self.catalog.check_open().is_err() {
+            return;
+        }
+        let write = write_of_step(MigrationStep::EndDraft(self.id));
+        let meta = self.meta.clone();
+        let catalog = Arc::clone(&self.catalog);
+        runtime.spawn(async move {
+            while catalog.check_open().is_ok() {
+                if meta.change(&write).await.is_ok() {
+                    return catalog.try_install_rules().await;
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        });
+    }
+}
+
+impl fmt::Debug for Lease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lease").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+pub(crate) const fn write_of_step(step: MigrationStep) -> MetaWrite {
+    MetaWrite::Rules { change: RulesChange::Typed { typed: TypedChange::Migrate(step) } }
 }

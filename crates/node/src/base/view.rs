@@ -46,6 +46,8 @@ pub(crate) enum Fence {
     Drop(Box<Table>),
     /// The installation of the table rules with this revision.
     Rules(u64),
+    /// The end of the prepared migration, which may give the name or its table another definition.
+    Migration,
 }
 
 impl ClusterView {
@@ -222,6 +224,9 @@ impl ClusterView {
     pub(crate) fn fence(&self, name: &str) -> Option<Fence> {
         let state = self.state.load();
         let state = state.as_ref()?;
+        if state.rules.migrations.prepared.as_ref().is_some_and(|it| it.fences(name)) {
+            return Some(Fence::Migration);
+        }
         match state.dropping.iter().find(|table| table.name == name) {
             Some(old) => Some(Fence::Drop(Box::new(old.clone()))),
             None => state.rules.switches.get(name).copied().map(Fence::Rules),

@@ -8,7 +8,7 @@ use breccia_shard::builds::Step;
 use breccia_types::table::{
     ADVISORY_LOCKS_TABLE_ID, CALLS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID,
     INDEX_ENTRIES_TABLE_ID, MEMBERS_TABLE_ID, SPILLS_TABLE_ID, TRANSACTIONS_TABLE_ID,
-    UNIQUE_ENTRIES_TABLE_ID,
+    UNIQUE_ENTRIES_TABLE_ID, VERDICTS_TABLE_ID,
 };
 use breccia_types::{Member, ReplicaId, RequestError, Right, ShardId, TableId};
 use futures::future::{BoxFuture, join_all};
@@ -24,7 +24,7 @@ use crate::handles::ClusterHandle;
 use crate::node::Node;
 
 /// The tables that are not in the catalog, and the names under which a check lists them.
-const INTERNAL_TABLES: [(TableId, &str); 9] = [
+const INTERNAL_TABLES: [(TableId, &str); 10] = [
     (CALLS_TABLE_ID, "(service calls)"),
     (MEMBERS_TABLE_ID, "(members of Redis collections)"),
     (EXPIRIES_TABLE_ID, "(Redis expiry notifications)"),
@@ -34,6 +34,7 @@ const INTERNAL_TABLES: [(TableId, &str); 9] = [
     (UNIQUE_ENTRIES_TABLE_ID, "(unique entries)"),
     (ADVISORY_LOCKS_TABLE_ID, "(advisory locks)"),
     (SPILLS_TABLE_ID, "(spilled writes)"),
+    (VERDICTS_TABLE_ID, "(migrations)"),
 ];
 /// How far a learner may be behind its leader and still be compared.
 const BEHIND_MILLIS_MAX: u64 = 2_000;

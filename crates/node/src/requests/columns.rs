@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use breccia_meta::inferred::{self, InferColumns};
+use breccia_meta::rules::ListedIndex;
 use breccia_meta::rules::typed::RestoredSchema;
 use breccia_meta::rules::typed::identities::{self, Counter};
 use breccia_meta::{MetaError, MetaReply, MetaWrite};
@@ -41,7 +42,20 @@ impl CatalogHandle {
     /// Returns the schema of a table as this node knows it, or `None` if the table is not typed.
     #[must_use]
     pub fn schema_of(&self, table: TableId) -> Option<Arc<Schema>> {
-        self.node.inner.shared.view.schema(table)
+        let drafted = self.node.names.as_ref().and_then(|names| names.schema(table));
+        drafted.cloned().or_else(|| self.node.inner.shared.view.schema(table))
+    }
+
+    /// Returns the indexes of a table that SQL lists, which a transaction block may have changed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn listed_indexes(&self, table: TableId) -> Vec<ListedIndex> {
+        let state = self.node.inner.shared.view.present();
+        let Some(rules) = state.as_ref().map(|state| &state.rules) else { return Vec::new() };
+        if let Some(draft) = self.node.names.as_ref().and_then(|names| names.drafts.get(&table)) {
+            return draft.indexes.clone();
+        }
+        rules.indexes(table).iter().map(ListedIndex::from).collect()
     }
 
     /// Records the columns of a table's JSON values, and the template that its keys were built

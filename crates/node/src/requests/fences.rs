@@ -65,7 +65,11 @@ impl CatalogHandle {
     fn finish_fences<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             let deadline = context::deadline();
-            while self.node.inner.shared.view.fence(name).is_some() {
+            while let Some(fence) = self.node.inner.shared.view.fence(name) {
+                if fence == Fence::Migration {
+                    self.node.inner.cluster.meta.await_migration(deadline).await?;
+                    continue;
+                }
                 // One request finishes the step, and the others wait for it.
                 let locking = timeout_at(deadline, self.node.inner.requests.fencing.lock());
                 let _fencing = locking.await.or(Err(RequestError::DeadlineExceeded))?;
@@ -76,7 +80,7 @@ impl CatalogHandle {
                     Some(Fence::Rules(_)) => {
                         (retry_step(|| self.install_rules()).await, "replaced")
                     }
-                    None => break,
+                    Some(Fence::Migration) | None => continue,
                 };
                 finished.map_err(|error| match error {
                     RequestError::ShardUnavailable { shard, reason } => {
@@ -236,7 +240,9 @@ impl CatalogHandle {
     fn must_thaw(&self) -> bool {
         self.node.inner.shared.view.state().is_some_and(|state| {
             let watches = &state.rules.watches;
-            watches.is_thawing() || watches.has_expired_hold(self.node.clock().now())
+            state.rules.migrations.thaw.is_some()
+                || watches.is_thawing()
+                || watches.has_expired_hold(self.node.clock().now())
         })
     }
 

@@ -122,7 +122,7 @@ impl LocalExecutor {
         let Some((at, spill)) = first else { return Ok(()) };
         let released = found.release_rows(call.owner, None, Some(&numbers));
         released.map_err(|error| not_run(found.id(), error, self.health.is_closing()))?;
-        // A transaction can wait for a spill that it has committed ahead of a schema change.
+        // A transaction can wait for a spill that it has stored in a private copy.
         granted.blockers = Vec::from_iter(Some(spill.id.owner).filter(|it| *it != call.owner.id));
         if call.waits {
             granted.wants.truncate(at);
@@ -144,7 +144,11 @@ impl LocalShard {
             Ok(found) => found,
             Err(_) => Box::pin(self.read_snapshot(move |state| revision_in(state, id))).await?,
         };
-        if found == Some(wanted) { Ok(()) } else { Err(RequestError::SchemaChanged { id }) }
+        if found == Some(breccia_schema::committed_revision(wanted)) {
+            Ok(())
+        } else {
+            Err(RequestError::SchemaChanged { id })
+        }
     }
 
     fn has_spills_on(&self, table: TableId) -> bool {

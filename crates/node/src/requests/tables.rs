@@ -42,10 +42,7 @@ impl Node {
                 Err(error) => Err(error),
                 // No shard would reject a write to a staged copy that has been published since.
                 Ok(_) if name.ends_with(STAGED_SUFFIX) => self.catalog().table_now(name).await,
-                Ok(table) => {
-                    self.catalog().fence_predecessors(name).await?;
-                    Ok(table)
-                }
+                Ok(table) => self.catalog().fenced(table).await,
             }
         })
     }
@@ -133,10 +130,17 @@ impl CatalogHandle {
             if let Some(database) = Database::named(name) {
                 return self.node.redis().open_database(database).await;
             }
-            let table = self.resolve_table(name)?;
-            self.fence_predecessors(name).await?;
-            Ok(table)
+            self.fenced(self.resolve_table(name)?).await
         })
+    }
+
+    /// Returns the table that has the name of this one once that is no longer fenced.
+    async fn fenced(&self, table: Arc<Table>) -> Result<Arc<Table>, RequestError> {
+        if self.node.inner.shared.view.fence(&self.stored_name(&table.name)).is_none() {
+            return Ok(table);
+        }
+        self.fence_predecessors(&table.name).await?;
+        self.resolve_table(&table.name)
     }
 
     /// Returns a handle whose lookups find the tables of a transaction block.

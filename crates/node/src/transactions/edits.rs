@@ -215,6 +215,7 @@ impl<'a> Transactions<'a> {
             steps.push(check);
             fence = Some(pending);
         }
+        steps.extend(self.verdict.map(super::Verdict::step));
         // The command of each shard has its own copy of the actions.
         let shards = view.placement().shards().take(steps.len()).count();
         let returned_bytes = (returned_rows * RETURNED_ROW_BYTES).min(RETURNED_BYTES_MAX);

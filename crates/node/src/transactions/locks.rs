@@ -13,7 +13,7 @@ use breccia_shard::transactions::spills::{Spill, SpillCommand, SpillState};
 use breccia_transactions::drain;
 use breccia_types::lock::{Lock, LockKind, LockQueues};
 use breccia_types::{NodeId, ReplicaId, RequestError, ShardId};
-use futures::future::{join_all, join3};
+use futures::future::{join_all, join4};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -26,7 +26,7 @@ use crate::storage::local::LocalShard;
 use crate::storage::row_locks::{Bequest, Owner};
 use crate::storage::waits::{Handover, POLL};
 
-const INTERVAL: Duration = Duration::from_millis(400);
+pub(super) const INTERVAL: Duration = Duration::from_millis(400);
 /// How long an unavailable node may delay a round.
 const RESPONSE_WITHIN: Duration = Duration::from_millis(750);
 /// The age from which a leader asks whether the owner of row locks still exists.
@@ -83,7 +83,7 @@ pub(crate) struct Succession {
 }
 
 /// The rounds that a node has missed.
-struct Silence {
+pub(super) struct Silence {
     since: Instant,
     misses: u32,
 }
@@ -106,10 +106,11 @@ impl Locks {
     }
 
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        stop.run_until_cancelled(join3(
+        stop.run_until_cancelled(join4(
             self.watch_waiters(),
             self.watch_owners(),
             self.watch_drains(),
+            self.watch_migrations(),
         ))
         .await;
     }
@@ -176,24 +177,22 @@ impl Locks {
             silences.retain(|node, _| by_node.contains_key(node));
             let lists = join_all(by_node.keys().map(|node| self.of(*node))).await;
             for ((node, parts), locks) in by_node.into_iter().zip(lists) {
-                if let Some(locks) = locks {
-                    silences.remove(&node);
-                    let open = locks
-                        .iter()
-                        .filter(|it| it.is_granted && it.key.kind == LockKind::Transaction);
-                    let open = BTreeSet::from_iter(open.map(|lock| lock.key.bits));
-                    let ended = parts.iter().filter(|(_, owner)| !open.contains(&owner.id));
-                    ended.for_each(|(shard, owner)| revoke(shard, *owner, true));
-                    continue;
-                }
-                let silence = silences.entry(node).or_insert(Silence { since: began, misses: 0 });
-                silence.misses += 1;
-                if silence.misses >= MISSES_MIN && silence.since.elapsed() >= SILENCE_MIN {
-                    tracing::info!(%node, "releasing the row locks of a node that does not respond");
-                    parts.iter().for_each(|(shard, owner)| revoke(shard, *owner, false));
-                }
+                let has_ended = locks.is_some();
+                let Some(open) = open_among(node, locks, began, &mut silences) else { continue };
+                let ended = parts.iter().filter(|(_, owner)| !open.contains(&owner.id));
+                ended.for_each(|(shard, owner)| revoke(shard, *owner, has_ended));
             }
         }
+    }
+
+    /// Asks a node for the ids of its transactions. See [`open_among`].
+    pub(super) async fn open_transactions(
+        &self,
+        node: NodeId,
+        silences: &mut BTreeMap<NodeId, Silence>,
+    ) -> Option<BTreeSet<u64>> {
+        let began = Instant::now();
+        open_among(node, self.of(node).await, began, silences)
     }
 
     /// Drains the committed spills that their clients' nodes may have given up.
@@ -305,6 +304,27 @@ impl LocalShard {
         let command = Request::Spill(SpillCommand::Discard(spill.id)).command(None);
         drop(self.data.unless_sealing(|| self.group.propose(vec![command])));
     }
+}
+
+/// Returns the ids of the transactions in a node's response. A node that stays silent has none, and
+/// until then, the result is `None`.
+fn open_among(
+    node: NodeId,
+    response: Option<Vec<Lock>>,
+    asked_at: Instant,
+    silences: &mut BTreeMap<NodeId, Silence>,
+) -> Option<BTreeSet<u64>> {
+    if let Some(locks) = response {
+        silences.remove(&node);
+        let open = locks.iter().filter(|it| it.is_granted && it.key.kind == LockKind::Transaction);
+        return Some(open.map(|lock| lock.key.bits).collect());
+    }
+    let silence = silences.entry(node).or_insert(Silence { since: asked_at, misses: 0 });
+    silence.misses += 1;
+    (silence.misses >= MISSES_MIN && silence.since.elapsed() >= SILENCE_MIN).then(|| {
+        tracing::info!(%node, "releasing the locks of a node that does not respond");
+        BTreeSet::new()
+    })
 }
 
 const fn owner_of(spill: &Spill) -> Owner {

@@ -20,6 +20,7 @@ pub(crate) mod status;
 mod tests;
 pub(crate) mod unique;
 mod validation;
+mod verdicts;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -42,6 +43,7 @@ pub(crate) use self::liveness::Liveness;
 pub(crate) use self::resolver::Resolver;
 pub(crate) use self::sender::Sender;
 pub use self::status::{StoredTransactions, TransactionMetrics};
+pub use self::verdicts::Verdict;
 use crate::base::context;
 use crate::base::reasons::Reasons;
 
@@ -62,6 +64,7 @@ pub struct Transactions<'a> {
     pub(crate) handle: &'a Handle,
     pub(crate) sender: Sender<&'a row_locks::RowLocks>,
     pub(crate) spilled: Option<&'a Spilled>,
+    pub(crate) verdict: Option<&'a Verdict>,
 }
 
 /// The state of a node's transactions.

@@ -1,10 +1,10 @@
-//! Stages the tables of a transaction block, keeps them while it runs, and publishes them.
+//! Stages the tables of a transaction block, and keeps them while it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Weak};
 
-use breccia_meta::MetaReply;
-use breccia_meta::rules::typed::{BlockChange, COPY_LEASE, Switch, TypedChange};
+use breccia_meta::rules::typed::{BlockChange, COPY_LEASE, TypedChange};
 use breccia_schema::Schema;
 use breccia_types::table::check_name;
 use breccia_types::{Partition, RequestError, Table, TableId};
@@ -20,10 +20,12 @@ use crate::base::outcome::definite;
 type Leases = Mutex<BTreeMap<TableId, Weak<TableId>>>;
 
 /// The private copies of one transaction block. Nothing is visible to others before
-/// [`BlockTables::publish`]. A copy is discarded when no [`TableNames`] refers to it, when this
+/// its migration is published. A copy is discarded when no [`TableNames`] refers to it, when this
 /// value is dropped, or within a minute after its node has died. It keeps the node open.
 pub struct BlockTables {
-    tables: TypedTables,
+    pub(super) tables: TypedTables,
+    /// The number of indexes that the block has created.
+    pub(super) indexes: AtomicU32,
     leases: Arc<Leases>,
     _keeper: DropGuard,
 }
@@ -37,8 +39,8 @@ pub enum CopyPurpose {
     },
     /// An empty table is loaded, which needs only the permission `write`.
     Load,
-    /// The rows of a private copy get the keys of this schema, and the slots of this rule.
-    Rekey(Box<Schema>, Partition),
+    /// The rows are converted to this schema, and get the slots of this rule.
+    Rewrite(Box<Schema>, Partition),
 }
 
 impl BlockTables {
@@ -48,7 +50,7 @@ impl BlockTables {
         let leases = Arc::<Leases>::default();
         let ended = CancellationToken::new();
         tokio::spawn(keep(tables.clone(), Arc::clone(&leases), ended.clone()));
-        Self { tables, leases, _keeper: ended.drop_guard() }
+        Self { tables, indexes: AtomicU32::default(), leases, _keeper: ended.drop_guard() }
     }
 
     /// Gives an unused name to a new private table.
@@ -70,7 +72,7 @@ impl BlockTables {
             let creator = self.tables.catalog.user().map(str::to_owned);
             let create = BlockChange::Create { name: name.to_owned(), definition, creator };
             let copy = self.stage(name, create).await?;
-            names.0.entry(name.to_owned()).or_default().copy = Some(copy);
+            names.bindings.entry(name.to_owned()).or_default().copy = Some(copy);
             names.table(&self.tables.meta.cluster, name)
         })
     }
@@ -88,7 +90,7 @@ impl BlockTables {
         Box::pin(async move {
             let name = &table.name;
             let mut binding = binding_of(names, table);
-            let mut schema = None;
+            let mut schema = names.schema(table.id).map(|draft| Box::new(draft.copied(draft)));
             let mut partition = None;
             let mut restarts_identities = false;
             match purpose {
@@ -102,14 +104,16 @@ impl BlockTables {
                     check_name(name)?;
                     binding.must_be_empty = true;
                 }
-                CopyPurpose::Rekey(keyed, rule) => {
+                CopyPurpose::Rewrite(target, rule) => {
                     self.check_removal(names, name).await?;
-                    check_schema(&table.options, &keyed)?;
-                    schema = Some(keyed);
+                    check_schema(&table.options, &target)?;
+                    schema = Some(target);
                     partition = Some(rule).filter(|rule| *rule != table.options.partition);
                 }
             }
             let original = table.id;
+            let indexes = schema.as_deref().map(|to| self.followed_indexes(names, original, to));
+            let indexes = indexes.or_else(|| Some(names.drafts.get(&original)?.indexes.clone()));
             let copy = BlockChange::Copy {
                 name: name.clone(),
                 original,
@@ -118,8 +122,13 @@ impl BlockTables {
                 restarts_identities,
             };
             binding.copy = Some(self.stage(name, copy).await?);
-            names.0.insert(name.clone(), binding);
-            names.table(&self.tables.meta.cluster, name)
+            forget_copy(names, table);
+            names.bindings.insert(name.clone(), binding);
+            let copy = names.table(&self.tables.meta.cluster, name)?;
+            if let Some(indexes) = indexes {
+                self.draft_of(names, &copy)?.indexes = indexes;
+            }
+            Ok(copy)
         })
     }
 
@@ -136,10 +145,11 @@ impl BlockTables {
             self.check_removal(names, &table.name).await?;
             self.tables.catalog.check_changeable()?;
             let live = binding_of(names, table).live;
+            forget_copy(names, table);
             if live.is_some() {
-                names.0.insert(table.name.clone(), Binding { live, ..Binding::default() });
+                names.bindings.insert(table.name.clone(), Binding { live, ..Binding::default() });
             } else {
-                names.0.remove(&table.name);
+                names.bindings.remove(&table.name);
             }
             Ok(())
         })
@@ -152,52 +162,6 @@ impl BlockTables {
             let typed = &state.rules.typed;
             let live = state.tables.get(&copy.name);
             live.is_some_and(|live| typed.family(live.id) == typed.family(copy.id))
-        })
-    }
-
-    /// Returns whether [`BlockTables::publish`] would succeed now. Writes to the tables that must
-    /// be empty wait from now on.
-    ///
-    /// # Errors
-    /// [`RequestError::NotPermitted`], or any error of writing to the shards.
-    pub fn prepare<'a>(
-        &'a self,
-        names: &'a TableNames,
-    ) -> BoxFuture<'a, Result<bool, RequestError>> {
-        Box::pin(async move {
-            let tables = &self.tables;
-            tables.check_ready().await?;
-            for (name, binding) in &names.0 {
-                let Some(copy) = names.copy(name).filter(|_| binding.must_be_empty) else {
-                    tables.catalog.check_rules_change(name).await?;
-                    continue;
-                };
-                tables.catalog.check_writer(name)?;
-                let Ok(live) = tables.meta.cluster.table(name) else { return Ok(false) };
-                match tables.freeze_if_empty(&live, copy).await {
-                    Ok(true) => {}
-                    Ok(false) | Err(RequestError::TableDropped { .. }) => return Ok(false),
-                    Err(error) => return Err(definite(error)),
-                }
-            }
-            let check = write_of(TypedChange::Block(BlockChange::Check(switches(names))));
-            Ok(tables.meta.change(&check).await.map_err(definite)? == MetaReply::Done)
-        })
-    }
-
-    /// Makes the names apply to everyone, after [`BlockTables::prepare`] has returned `true`.
-    /// Returns `false` and changes nothing if a table has changed or a copy has expired.
-    ///
-    /// # Errors
-    /// [`RequestError::OutcomeUnknown`] or [`RequestError::DeadlineExceeded`].
-    pub fn publish<'a>(
-        &'a self,
-        names: &'a TableNames,
-    ) -> BoxFuture<'a, Result<bool, RequestError>> {
-        Box::pin(async move {
-            let commit = TypedChange::Block(BlockChange::Commit(switches(names)));
-            let switching = self.tables.switch_now(commit, names.0.keys().cloned().collect());
-            Ok(switching.await? == MetaReply::Done)
         })
     }
 
@@ -221,14 +185,16 @@ impl BlockTables {
     }
 }
 
-fn binding_of(names: &TableNames, table: &Table) -> Binding {
-    let unchanged = || Binding { live: Some(table.id), ..Binding::default() };
-    names.0.get(&table.name).cloned().unwrap_or_else(unchanged)
+/// Removes the draft of a private copy that is about to lose its name.
+fn forget_copy(names: &mut TableNames, table: &Table) {
+    if names.copy(&table.name) == Some(table.id) {
+        names.drafts.remove(&table.id);
+    }
 }
 
-fn switches(names: &TableNames) -> BTreeMap<String, Switch> {
-    let switch = |name: &str| Switch { live: names.replaced(name), copy: names.copy(name) };
-    names.all().map(|name| (name.to_owned(), switch(name))).collect()
+fn binding_of(names: &TableNames, table: &Table) -> Binding {
+    let unchanged = || Binding { live: Some(table.id), ..Binding::default() };
+    names.bindings.get(&table.name).cloned().unwrap_or_else(unchanged)
 }
 
 /// One command serves all copies, because every command makes all nodes reload the cluster state.
@@ -265,14 +231,6 @@ pub(super) fn action(change: &BlockChange) -> String {
         BlockChange::Create { name, .. } | BlockChange::Copy { name, .. } => {
             format!("stage a private copy of table {name}")
         }
-        BlockChange::Keep { .. } | BlockChange::Check(_) => "update private copies".to_owned(),
-        BlockChange::Commit(switches) => {
-            let actions = switches.iter().map(|(name, switch)| match switch {
-                Switch { copy: None, .. } => format!("drop table {name}"),
-                Switch { live: None, .. } => format!("create table {name}"),
-                Switch { .. } => format!("replace table {name}"),
-            });
-            Vec::from_iter(actions).join(", ")
-        }
+        _ => "update private copies".to_owned(),
     }
 }

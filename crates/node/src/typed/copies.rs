@@ -5,16 +5,15 @@ use std::time::Duration;
 
 use breccia_meta::MetaReply;
 use breccia_meta::rules::typed::{COPY_LEASE, CopySource, TypedChange};
-use breccia_schema::Schema;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::table::check_name;
-use breccia_types::{Partition, RequestError, Table, TableId};
+use breccia_types::{RequestError, Table, TableId};
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{BUSY, Definition, TypedTables, check_schema, table_of, write_of};
+use super::{BUSY, Definition, TypedTables, table_of, write_of};
 use crate::base::context;
 use crate::base::outcome::definite;
 
@@ -70,42 +69,17 @@ impl TypedTables {
         })
     }
 
-    /// Stages a copy with another schema and partition rule, if the table's schema has the revision
-    /// `from`. When this returns, the table's rows are final: writes wait until the copy is published
-    /// or discarded.
-    ///
-    /// # Errors
-    /// [`RequestError::LockTimeout`] if a transaction on the table does not end, or as
-    /// [`TypedTables::stage_load`].
-    pub fn stage_rebuild<'a>(
-        &'a self,
-        live: &'a Table,
-        from: u64,
-        schema: Schema,
-        partition: Partition,
-    ) -> BoxFuture<'a, Result<PrivateCopy, RequestError>> {
-        Box::pin(async move {
-            self.catalog.check_rules_change(&live.name).await?;
-            check_schema(&live.options, &schema)?;
-            let schema = Some(Box::new(schema));
-            let partition = Some(partition).filter(|rule| *rule != live.options.partition);
-            let source =
-                CopySource::Live { table: live.id, revision: Some(from), schema, partition };
-            let copy = self.stage(&live.name, source).await?;
-            if !self.freeze(copy.table.id).await? {
-                return Err(BUSY);
+    /// Waits until a frozen table has no pending writes.
+    pub(super) async fn await_final(&self, table: TableId) -> Result<(), RequestError> {
+        let patience = context::time_left().min(REQUEST_DEADLINE_DEFAULT);
+        let deadline = Instant::now() + context::lock_timeout().unwrap_or(patience).min(patience);
+        while let Some(shard) = self.catalog.unsettled_shard(table).await.map_err(definite)? {
+            if Instant::now() + 2 * PROBE_INTERVAL >= deadline {
+                return Err(RequestError::LockTimeout { shard });
             }
-            let patience = context::time_left().min(REQUEST_DEADLINE_DEFAULT);
-            let deadline =
-                Instant::now() + context::lock_timeout().unwrap_or(patience).min(patience);
-            while let Some(shard) = self.catalog.unsettled_shard(live.id).await.map_err(definite)? {
-                if Instant::now() + 2 * PROBE_INTERVAL >= deadline {
-                    return Err(RequestError::LockTimeout { shard });
-                }
-                sleep(PROBE_INTERVAL).await;
-            }
-            Ok(copy)
-        })
+            sleep(PROBE_INTERVAL).await;
+        }
+        Ok(())
     }
 
     async fn stage(&self, name: &str, source: CopySource) -> Result<PrivateCopy, RequestError> {

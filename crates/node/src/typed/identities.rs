@@ -154,8 +154,9 @@ impl TypedTables {
         column: &str,
     ) -> Result<Sequence<'t>, RequestError> {
         let state = self.meta.cluster.known_state()?;
-        let column = state.schema(table.id).and_then(|schema| schema.column(column));
-        let column = column.filter(|it| it.identity.is_some()).ok_or_else(|| outdated(table))?;
+        let rules = state.typed.get(&table.id).into_iter().chain(state.enforced_rule(table.id));
+        let mut columns = rules.filter_map(|rule| rule.schema.column(column));
+        let column = columns.rfind(|it| it.identity.is_some()).ok_or_else(|| outdated(table))?;
         let id = CounterId { family: state.rules.typed.family(table.id), column: column.id.0 };
         self.meta.confirm().await.map_err(definite)?;
         let locking = self.reservations.block(id, &state).lock_owned();

@@ -2,13 +2,16 @@
 
 mod blocks;
 mod copies;
+mod drafts;
 mod identities;
+mod migrations;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use breccia_meta::rules::RulesChange;
 use breccia_meta::rules::typed::TypedChange;
+pub use breccia_meta::rules::typed::migrations::Migration;
 pub use breccia_meta::rules::typed::{Definition, RestoredSchema};
 use breccia_meta::{MetaRefusal, MetaReply, MetaWrite};
 use breccia_schema::{Change, Error, Schema, SqlState, violation};
@@ -27,6 +30,7 @@ use crate::base::context;
 use crate::base::meta::{MetaLog, table_error, unexpected};
 pub use crate::base::names::TableNames;
 use crate::base::outcome::{after_change, definite};
+pub use crate::transactions::Verdict;
 
 /// The maximum size of a schema as JSON, when it enters the catalog.
 const SCHEMA_BYTES_MAX: usize = 1 << 20;
@@ -261,6 +265,8 @@ fn check_schema(options: &TableOptions, schema: &Schema) -> Result<(), RequestEr
         "a monoid table cannot have one".to_owned()
     } else if schema.change.is_some() {
         "it has a change in progress".to_owned()
+    } else if schema.revision > u64::from(u32::MAX / 2) {
+        "its revision is too high".to_owned()
     } else {
         return check_schema_size(schema);
     };
@@ -305,6 +311,7 @@ pub(crate) fn action(change: &TypedChange) -> String {
         TypedChange::Stage { name, .. } => format!("stage a private copy of table {name}"),
         TypedChange::Publish { name, .. } => format!("publish a private copy of table {name}"),
         TypedChange::Block(change) => blocks::action(change),
+        TypedChange::Migrate(step) => migrations::action(step),
         TypedChange::Count { name, .. } => format!("set an identity of table {name}"),
         TypedChange::Renew(copy) | TypedChange::Freeze(copy) | TypedChange::Discard(copy) => {
             format!("update the private copy {copy}")

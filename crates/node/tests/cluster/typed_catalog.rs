@@ -140,29 +140,6 @@ async fn a_load_discards_neither_a_prepared_insert_nor_a_committed_one() {
 }
 
 #[tokio::test]
-async fn writes_wait_for_a_rebuild_while_reads_continue() {
-    let node = in_memory().await;
-    let live = create(&node, "t").await;
-    let tables = node.typed_tables();
-    let copy = tables
-        .stage_rebuild(&live, 1, definition().schema, live.options.partition)
-        .await
-        .expect("stages");
-    let write = blocked([&node], put(&node, &live, "{}")).await;
-    assert_eq!(node.get(&live, b"k").await, Ok(None));
-    drop(copy);
-    assert_eq!(write.await, Ok(()));
-
-    let copy = tables
-        .stage_rebuild(&live, 1, definition().schema, live.options.partition)
-        .await
-        .expect("stages");
-    let write = blocked([&node], put(&node, &live, "{}")).await;
-    copy.publish().await.expect("has an outcome").expect("is published");
-    assert_eq!(write.await, Err(RequestError::TableDropped { id: live.id }));
-}
-
-#[tokio::test]
 async fn copies_share_the_schema_and_the_identities_and_never_undo_a_schema_change() {
     let node = in_memory().await;
     let new = node.typed_tables().stage_new("t", definition()).await.expect("stages");

@@ -174,22 +174,17 @@ pub trait Database: Send + Sync {
         Box::pin(async { Err(Error::unsupported("SET TRANSACTION SNAPSHOT")) })
     }
 
-    /// Returns the error that ends a definition, which depends on what its attempts have committed.
-    fn definition_error(&self, cause: Error) -> Error {
-        cause
-    }
-
     /// Returns the buffer's position, for a savepoint. It is zero without a buffer.
     fn mark(&self) -> u64;
 
     /// Tells the buffer that no savepoint after a mark remains.
     fn release_savepoints(&self, _mark: u64) {}
 
-    /// Undoes the statements after a mark, and returns warnings about what remains of them.
-    fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>>;
+    /// Undoes the statements after a mark.
+    fn roll_back_to(&self, mark: u64) -> Result<()>;
 
-    /// Discards the buffer, and returns warnings about what remains of its statements.
-    fn roll_back(&self) -> Vec<Error>;
+    /// Discards the buffer.
+    fn roll_back(&self);
 
     /// Commits and closes the buffer. After an error, the caller must roll back.
     ///

@@ -79,7 +79,7 @@ impl<'a> Connection<'a> {
     pub(crate) async fn run(&mut self, peer: SocketAddr) -> Result<()> {
         self.publish_start(peer);
         let result = self.serve().await.map_err(|error| self.with_commits(error));
-        let result = result.and(self.roll_back());
+        self.roll_back();
         // A worker or a closing socket can keep the client alive a little longer.
         let _ = self.unlock_all().await;
         result

@@ -61,8 +61,7 @@ impl Execution<'_> {
             return self.write(prepared, Arc::clone(plan), parameters).await;
         }
         if let Some(Command::Define(syntax)) = &prepared.command {
-            let result = self.define(syntax, &prepared.parameter_types, parameters).await;
-            return result.map_err(|error| self.database().definition_error(error));
+            return self.define(syntax, &prepared.parameter_types, parameters).await;
         }
         let copy = copy.ok_or_else(|| Error::internal("the statement does not write"))?;
         // The client cannot be asked to send its data again.

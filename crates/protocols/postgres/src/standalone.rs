@@ -134,8 +134,7 @@ impl Standalone {
             execution.database().begin(Isolation::ReadCommitted, &execution.account);
             let result = transact(&mut execution, plan, &mut interruption).boxed().await;
             // A REST error has no notices, so the error itself says what remains.
-            result
-                .map_err(|error| execution.database().roll_back().iter().fold(error, with_remains))
+            result.inspect_err(|_| execution.database().roll_back())
         })
     }
 
@@ -207,11 +206,6 @@ async fn supervise(
     // If it is too late for this statement, the interruption stops the next one.
     *interruption = std::future::ready(cause.clone()).boxed();
     stop(running, cancel, &cause).await
-}
-
-fn with_remains(error: Error, warning: &Error) -> Error {
-    let message = format!("{error} (SQLSTATE {}); {warning}", error.state());
-    Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
 }
 
 fn session(database: Arc<dyn Database>, account: &Account) -> Result<SessionView> {

@@ -11,6 +11,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use breccia_postgres_values::{Type, Value, order};
+use breccia_schema::Schema;
 use breccia_types::kv::Direction;
 use breccia_types::lock::RowMode;
 use breccia_types::reduce::KeyRange;
@@ -86,8 +87,8 @@ pub struct Shape {
     pub owner: TableId,
     /// The revision that the owner's schema must have in each shard, or `None` if it is untyped.
     pub revision: Option<u64>,
-    /// Whether some rows may still have the form of the previous schema.
-    pub is_rewritten: bool,
+    /// The schema, if some rows may still have the form of an earlier one.
+    pub rewritten: Option<Arc<Schema>>,
     /// The values of each row.
     pub fields: Arc<[Field]>,
     /// The sort keys. The row's key breaks ties.

@@ -223,6 +223,19 @@ pub enum MetaWrite {
 }
 
 impl MetaWrite {
+    /// Whether the change could keep a prepared migration from being published.
+    pub(crate) const fn redefines_tables(&self) -> bool {
+        match self {
+            Self::CreateTable { .. }
+            | Self::CreateServiceTable { .. }
+            | Self::DescribeColumns { .. }
+            | Self::BeginDrop { .. }
+            | Self::BeginDropKeepingGrants { .. } => true,
+            Self::Rules { change } => change.redefines_tables(),
+            _ => false,
+        }
+    }
+
     /// Returns the partition rule that the command gives to a new table or copy, if it has one.
     #[must_use]
     pub fn partition(&self) -> Option<Partition> {
@@ -331,6 +344,8 @@ pub enum MetaRefusal {
     /// Another coordinator has begun or ended a backup or a drill in the meantime, or another node
     /// has changed the schema or the Lua libraries, or is switching the table.
     Superseded,
+    /// A migration is prepared. The change can be repeated once that is finished.
+    Migrating,
     /// The schema of the table does not allow the change.
     Typed {
         /// The message for the user.

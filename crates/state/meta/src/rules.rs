@@ -19,10 +19,12 @@ use breccia_types::table::RowKind;
 use breccia_types::{Level, Table, TableId, TableOptions, Timestamp};
 use serde::{Deserialize, Serialize};
 
+pub use self::indexes::ListedIndex;
 pub(crate) use self::indexes::on_columns_changed;
 pub use self::loads::{LOAD_NAME_BYTES_MAX, LoadStep, UnfinishedLoads};
 pub use self::partitions::FormerPartitions;
 pub use self::passes::{PassId, PassOrigin, PassRecord, PassResult, PassStep};
+use self::typed::migrations::{MigrationStep, Migrations};
 use self::typed::{TypedChange, TypedRecord, set_schema};
 pub(crate) use self::watches::on_altered;
 pub use self::watches::{HOLD_LEASE, Watch, Watches};
@@ -146,6 +148,30 @@ pub enum RulesChange {
     },
 }
 
+impl RulesChange {
+    /// Whether the change could keep a prepared migration from being published.
+    pub(crate) const fn redefines_tables(&self) -> bool {
+        matches!(
+            self,
+            Self::Publish { .. }
+                | Self::Rollback { .. }
+                | Self::PublishIfAbsent { .. }
+                | Self::CreateIndex { .. }
+                | Self::DropIndex { .. }
+                | Self::Pass { step: PassStep::Alter { .. } }
+                | Self::Typed {
+                    typed: TypedChange::Create { .. }
+                        | TypedChange::Truncate { .. }
+                        | TypedChange::Drop { .. }
+                        | TypedChange::Publish { .. }
+                        | TypedChange::Migrate(
+                            MigrationStep::Publish(_) | MigrationStep::Prepare { .. }
+                        )
+                }
+        )
+    }
+}
+
 /// The wanted table rules, and the progress of their installation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RulesRecord {
@@ -176,6 +202,9 @@ pub struct RulesRecord {
     /// The watches of the staged and previous copies.
     #[serde(default, skip_serializing_if = "Watches::is_empty")]
     pub watches: Watches,
+    /// The drafts of open transactions, and the migration that is being committed.
+    #[serde(default, skip_serializing_if = "Migrations::is_empty")]
+    pub migrations: Migrations,
 }
 
 /// A table that a publish has replaced, and that a rollback can bring back.
@@ -235,6 +264,7 @@ pub(crate) fn change(
             changing.rules.installed = changing.rules.installed.max(revision);
             changing.rules.switches.retain(|_, needed| *needed > revision);
             changing.rules.watches.on_installed(revision);
+            changing.rules.migrations.thaw.take_if(|needed| *needed <= revision);
             MetaReply::Done
         }
     };

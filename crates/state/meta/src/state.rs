@@ -310,12 +310,25 @@ impl ClusterState {
         self.typed.get(&table).map(|rule| &rule.schema)
     }
 
+    /// Returns the rule by which shards check the writes to a table: its draft, if it has one.
+    #[must_use]
+    pub fn enforced_rule(&self, table: TableId) -> Option<&SchemaRule> {
+        self.rules.wanted.drafts.get(&table).or_else(|| self.typed.get(&table))
+    }
+
     /// Returns the wanted rules, with the schemas that have changed since a revision.
     #[must_use]
     pub fn rules_since(&self, revision: u64) -> TableRules {
         let wanted = &self.rules.wanted;
         let changed = wanted.typed.iter().filter(|(_, stamp)| **stamp > revision);
-        let schemas = changed.filter_map(|(id, _)| Some((*id, self.typed.get(id)?.clone())));
+        let rule_of = |id: TableId| {
+            if self.rules.migrations.reshapes(id) {
+                self.enforced_rule(id)
+            } else {
+                self.typed.get(&id)
+            }
+        };
+        let schemas = changed.filter_map(|(id, _)| Some((*id, rule_of(*id)?.clone())));
         TableRules { schemas: schemas.collect(), ..wanted.clone() }
     }
 

@@ -20,7 +20,7 @@ pub enum Alteration {
     AddColumn { column: Column, fill: Option<String> },
     /// Renames a column.
     RenameColumn { from: String, to: String },
-    /// Drops a column, and the checks and unique constraints that use it.
+    /// Drops a column, and the constraints that use it.
     DropColumn { name: String },
     /// Casts a column, in UTC. Checks that read it must be dropped first, and added again.
     Retype { name: String, ty: Type, modifier: Modifier },
@@ -32,13 +32,13 @@ pub enum Alteration {
     SetIdentity { name: String, identity: Option<Identity> },
     /// Adds a check, whose program uses the positions after the preceding alterations.
     AddCheck(Check),
-    /// Drops a check, a unique constraint or a unique index.
+    /// Drops a check, a unique constraint or index, or the primary key.
     DropConstraint { name: String },
     /// Renames a check, a unique constraint or index, or the primary key.
     RenameConstraint { from: String, to: String },
     /// Replaces the text of a check, after one of its columns was renamed.
     RewordCheck { name: String, sql: String },
-    /// Adds a primary key with this constraint name. No other action may rewrite rows.
+    /// Adds a primary key with this constraint name.
     AddPrimaryKey { name: String, columns: Vec<String> },
     /// Adds a unique constraint, or a unique index.
     AddUnique { name: String, columns: Vec<String>, is_constraint: bool },
@@ -50,19 +50,26 @@ struct Draft {
     fills: BTreeMap<ColumnId, String>,
     /// Whether existing rows may violate the new schema.
     needs_check: bool,
+    /// Whether the rows need other keys.
+    changes_keys: bool,
 }
 
 impl Schema {
     /// Returns the first phase of the change that makes all of `alterations`, or none of them. The
     /// result has no change in progress if the rows need no pass.
     pub fn alter(&self, alterations: &[Alteration]) -> Result<Self> {
-        if self.change.is_some() {
+        if self.change.is_some() && !crate::is_draft(self.revision) {
             let message = "another schema change of this table is in progress";
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
         }
-        let current = Self { revision: self.revision.saturating_add(1), ..self.clone() };
-        let mut draft =
-            Draft { schema: current.clone(), fills: BTreeMap::new(), needs_check: false };
+        let current =
+            Self { revision: self.revision.saturating_add(1), change: None, ..self.clone() };
+        let mut draft = Draft {
+            schema: current.clone(),
+            fills: BTreeMap::new(),
+            needs_check: false,
+            changes_keys: false,
+        };
         for alteration in alterations {
             draft.apply(alteration.clone())?;
         }
@@ -70,10 +77,7 @@ impl Schema {
         let mut target = Box::new(draft.schema.completed()?);
         let current = Self { last_unique_id: target.last_unique_id, ..current };
         target.change = (!rewrites.is_empty()).then_some(Change::Rewrite(rewrites));
-        if target.key.columns() != self.key.columns() {
-            if target.change.is_some() {
-                return Err(Error::unsupported("adding a primary key while changing columns"));
-            }
+        if draft.changes_keys {
             Ok(Self { change: Some(Change::Rekey { target }), ..current })
         } else if draft.needs_check {
             Ok(Self { change: Some(Change::Check { target }), ..current })
@@ -136,6 +140,7 @@ impl Draft {
                     return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
                 }
                 self.schema.key = Key::Columns { name, columns };
+                self.changes_keys = true;
             }
         }
         Ok(())
@@ -143,9 +148,8 @@ impl Draft {
 
     fn drop_constraint(&mut self, name: &str) -> Result<()> {
         if self.schema.key.name() == Some(name) {
-            return Err(Error::unsupported("dropping a primary key"));
-        }
-        if let Some(position) = self.schema.uniques.iter().position(|it| it.name == name) {
+            self.drop_key();
+        } else if let Some(position) = self.schema.uniques.iter().position(|it| it.name == name) {
             self.schema.uniques.remove(position);
         } else {
             self.check(name)?;
@@ -156,7 +160,7 @@ impl Draft {
 
     fn drop_column(&mut self, name: &str) -> Result<()> {
         if self.is_in_key(name) {
-            return Err(Error::unsupported("dropping a column of the primary key"));
+            self.drop_key();
         }
         let position = self.position(name)?;
         let dropped = self.schema.columns.remove(position);
@@ -182,12 +186,21 @@ impl Draft {
         let keeps_keys = (column.ty == ty && column.modifier == modifier)
             || (column.ty.is_integer() && ty.is_integer())
             || (is_text(column.ty) && is_text(ty));
-        if is_in_key && !keeps_keys {
-            return Err(Error::unsupported(format_args!("converting a primary key to {ty}")));
-        }
         column.ty = ty;
         column.modifier = modifier;
+        if is_in_key && !keeps_keys {
+            // A template spells only the types of an import.
+            if let Some(name) = self.schema.key.name().map(str::to_owned) {
+                self.schema.key = Key::Columns { name, columns: self.schema.key.columns() };
+            }
+            self.changes_keys = true;
+        }
         Ok(())
+    }
+
+    fn drop_key(&mut self) {
+        self.schema.key = Key::Generated;
+        self.changes_keys = true;
     }
 
     /// Compares the columns with the old ones, and notes whether the rows need a check.

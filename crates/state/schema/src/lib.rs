@@ -14,6 +14,7 @@ mod unique;
 mod alteration;
 mod change;
 mod conversion;
+mod draft;
 
 mod import;
 mod json;
@@ -39,6 +40,7 @@ pub use breccia_types::edit::UniqueValue;
 pub use alteration::Alteration;
 pub use change::{Change, Retyping, Rewrite};
 pub use column::{Column, ColumnDefault, ColumnId, DefaultKind, Identity, IdentityKind};
+pub use draft::{committed_revision, is_draft};
 pub use key::{KeyCodec, KeyRange, generate_key};
 pub use program::{Assignment, Function, Inputs, Program, put_values, take_values};
 pub use row::RowEncoder;

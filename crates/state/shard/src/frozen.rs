@@ -1,6 +1,6 @@
 //! Frozen tables, whose writes wait as if a transaction had a read lock on every row.
 //!
-//! A table is frozen by the [table rules](crate::rules) before a statement replaces it.
+//! A table is frozen by the [table rules](crate::rules) before a statement replaces or alters it.
 //! Transactions that were prepared earlier still finish, so its rows are final only once a *probe*
 //! succeeds.
 //!
@@ -40,7 +40,7 @@ pub(crate) fn probed(command: &[u8]) -> Option<TableId> {
 
 pub(crate) fn blocks(frozen: &BTreeSet<TableId>, claim: &Claim) -> bool {
     match claim {
-        Claim::Row { mode: LockMode::Read, .. } => false,
+        Claim::Row { mode: LockMode::Read, .. } | Claim::Row { passes_freeze: true, .. } => false,
         Claim::Row { table, .. } | Claim::Range { table, .. } | Claim::Slot { table, .. } => {
             frozen.contains(table)
         }

@@ -52,6 +52,9 @@ pub struct TableRules {
     /// The schemas that a shard may lack. Only a command has any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub schemas: BTreeMap<TableId, SchemaRule>,
+    /// The schemas that open transactions have drafted. Their tables are frozen.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub drafts: BTreeMap<TableId, SchemaRule>,
     /// The tables whose writes must wait.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub frozen: BTreeSet<TableId>,
@@ -148,6 +151,7 @@ impl TableRules {
         transaction.put_own(REVISION, self.revision.to_be_bytes().to_vec());
         let level = level_in(transaction)?;
         Feeds::of(transaction)?.change_to(&self.feeds, transaction, dropped, level);
+        schema_rules::install_drafts(transaction, &self.drafts)?;
         frozen::install(transaction, &self.frozen)?;
         watched::install(transaction, &self.watched)?;
         builds::install(transaction, &self.indexes)?;

@@ -7,6 +7,7 @@
 //! ```text
 //! `rules/typed`                      version u8 = 1 | JSON: the stamp of each typed table
 //! `rules/typed/` | table id, u32 BE  version u8 = 1 | JSON: the table's rule
+//! `rules/drafts`                     version u8 = 1 | JSON: the drafted rule of each table
 //! ```
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use crate::rules::{TableRules, VERSION, decode_record, encode};
 
 const STAMPS: &[u8] = b"rules/typed";
 const RULES: &[u8] = b"rules/typed/";
+const DRAFTS: &[u8] = b"rules/drafts";
 
 /// The schema of a table, with what a shard needs to enforce it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,6 +123,25 @@ pub fn install(transaction: &mut Transaction<'_>, rules: &TableRules) -> Result<
     }
     transaction.put_own(STAMPS, encode(&rules.typed));
     Ok(true)
+}
+
+/// Returns the drafts, which a shard enforces in place of their tables' schemas.
+pub(crate) fn drafts(
+    transaction: &Transaction<'_>,
+) -> Result<BTreeMap<TableId, SchemaRule>, StoreError> {
+    transaction.get_own(DRAFTS)?.map_or(Ok(BTreeMap::new()), |stored| decode_record(&stored))
+}
+
+pub(crate) fn install_drafts(
+    transaction: &mut Transaction<'_>,
+    drafts: &BTreeMap<TableId, SchemaRule>,
+) -> Result<(), StoreError> {
+    if !drafts.is_empty() {
+        transaction.put_own(DRAFTS, encode(drafts));
+    } else if transaction.get_own(DRAFTS)?.is_some() {
+        transaction.delete_own(DRAFTS);
+    }
+    Ok(())
 }
 
 fn record_name(table: TableId) -> Vec<u8> {

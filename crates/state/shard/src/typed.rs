@@ -38,7 +38,7 @@ const VERSION: u8 = 1;
 /// The result of an operation that a schema can reject.
 pub type Checked<T> = Result<T, Box<Violation>>;
 
-/// The schemas that a shard has installed. Cheap to clone.
+/// The schemas that a shard enforces. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Schemas(Arc<BTreeMap<TableId, Installed>>);
 
@@ -70,6 +70,13 @@ impl Schemas {
                 let codec = RowCodec::named(&rule.name, rule.schema);
                 tables.insert(table, Installed { stamp, codec });
             }
+        }
+        for (table, rule) in schema_rules::drafts(transaction)? {
+            let stamp = rule.schema.revision;
+            tables.insert(
+                table,
+                Installed { stamp, codec: RowCodec::named(&rule.name, rule.schema) },
+            );
         }
         Ok(Self(Arc::new(tables)))
     }

@@ -11,6 +11,7 @@ use breccia_types::redis::Database;
 use breccia_types::table::{
     ADVISORY_LOCKS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, INDEX_ENTRIES_TABLE_ID,
     MEMBERS_TABLE_ID, RowKind, SPILLS_TABLE_ID, TRANSACTIONS_TABLE_ID, UNIQUE_ENTRIES_TABLE_ID,
+    VERDICTS_TABLE_ID,
 };
 use breccia_types::{Partition, Slot, Table, TableId};
 
@@ -54,7 +55,7 @@ impl SlotRules {
             INDEX_ENTRIES_TABLE_ID => Slot::new(u16::from_be_bytes(*key.last_chunk()?)),
             // A part ends with the slot of its rows, and a decision with its home.
             TRANSACTIONS_TABLE_ID => Slot::new(u16::from_be_bytes(*key.last_chunk()?)),
-            UNIQUE_ENTRIES_TABLE_ID | ADVISORY_LOCKS_TABLE_ID => {
+            UNIQUE_ENTRIES_TABLE_ID | ADVISORY_LOCKS_TABLE_ID | VERDICTS_TABLE_ID => {
                 Some(slot_of(Partition::WholeKey, key))
             }
             SPILLS_TABLE_ID => self.slot_of(raw.get(key::SPILL_PREFIX_BYTES..)?),

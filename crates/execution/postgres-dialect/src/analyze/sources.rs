@@ -153,7 +153,7 @@ impl<'a> Analyzer<'a> {
             let column = self.define(definition.ty, definition.modifier, Role::Source)?;
             range.columns.push(Named {
                 is_hidden: definition.is_hidden,
-                ..Named::new(definition.name_in_scope(), column.into())
+                ..Named::new(&definition.name, column.into())
             });
             if !definition.is_nullable {
                 range.witness.get_or_insert(column);

@@ -278,7 +278,7 @@ impl Destination {
     fn range(&self, name: &str, columns: &[Column]) -> Range {
         let columns = self.table.columns.iter().zip(columns).map(|(named, column)| Named {
             is_hidden: named.is_hidden,
-            ..Named::new(named.name_in_scope(), (*column).into())
+            ..Named::new(&named.name, (*column).into())
         });
         Range { name: Some(name.to_owned()), columns: columns.collect(), ..Range::default() }
     }
@@ -292,12 +292,12 @@ impl Destination {
     fn position(&self, column: &syntax::ColumnName) -> Result<usize> {
         let syntax::ColumnName { name, position } = column;
         let table = &self.table.name;
-        position.locate(match self.table.position(name).filter(|it| !self.table.is_dropped(*it)) {
+        position.locate(match self.table.position(name) {
             Some(found) if found < self.assignable()? => Ok(found),
             Some(_) => Err(Error::unsupported(format_args!("assigning to {name}"))),
             None => {
                 let message = format!("column \"{name}\" of relation \"{table}\" does not exist");
-                let mut names = self.table.columns.iter().map(|column| column.name_in_scope());
+                let mut names = self.table.columns.iter().map(|column| column.name.as_str());
                 Err(hints::suggest(
                     Error::new(SqlState::UNDEFINED_COLUMN, message),
                     name,

@@ -122,7 +122,7 @@ impl<'a> Relation<'a> {
     }
 
     pub(crate) fn require_column(self, name: &str) -> Result<()> {
-        if self.columns().iter().any(|column| column.name == name && !column.is_dropped) {
+        if self.columns().iter().any(|column| column.name == name) {
             return Ok(());
         }
         Err(names::missing(SqlState::UNDEFINED_COLUMN, "column", name))

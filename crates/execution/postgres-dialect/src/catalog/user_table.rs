@@ -1,10 +1,9 @@
 //! A Breccia table as PostgreSQL's clients see it.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use breccia_postgres_values::{Error, Modifier, Result, Type};
-use breccia_schema::{Check, Column, ColumnId, Key, Schema, Unique};
+use breccia_postgres_values::{Modifier, Type};
+use breccia_schema::{Check, Column, Key, Schema, Unique};
 use breccia_types::Partition;
 use breccia_types::index::Index;
 
@@ -58,34 +57,6 @@ impl UserTable {
         }
     }
 
-    /// Hides the columns that a transaction will drop at its commit, and their indexes.
-    pub fn hide_dropped(&mut self, dropped: &BTreeSet<ColumnId>) {
-        let Some(schema) = &self.schema else { return };
-        for (column, typed) in self.columns.iter_mut().zip(&schema.columns) {
-            if dropped.contains(&typed.id) {
-                column.is_hidden = true;
-                column.is_dropped = true;
-                self.indexes.retain(|index| !index.columns.contains(&typed.name));
-            }
-        }
-    }
-
-    /// Fails if a new row would need a value for a dropped column.
-    pub fn check_insertable(&self) -> Result<()> {
-        let is_needed =
-            |it: &Column| it.is_not_null && it.default.is_none() && it.identity.is_none();
-        let mut columns = self.columns.iter().zip(self.typed_columns());
-        if columns.any(|(column, typed)| column.is_dropped && is_needed(typed)) {
-            let what = "inserting rows after dropping a NOT NULL column in the same transaction";
-            return Err(Error::unsupported(what).with_hint("Commit first."));
-        }
-        Ok(())
-    }
-
-    pub(crate) fn is_dropped(&self, position: usize) -> bool {
-        self.columns.get(position).is_some_and(|column| column.is_dropped)
-    }
-
     /// Returns the name of the primary key and of its index.
     #[must_use]
     pub fn primary_key_name(&self) -> String {
@@ -136,8 +107,6 @@ pub struct TableColumn {
     pub is_nullable: bool,
     /// Whether `*` and the system tables omit the column. A query can still name it.
     pub is_hidden: bool,
-    /// Whether the column is hidden because the current transaction has dropped it.
-    pub is_dropped: bool,
 }
 
 impl TableColumn {
@@ -145,19 +114,7 @@ impl TableColumn {
     #[must_use]
     pub fn new(name: &str, ty: Type) -> Self {
         let name = name.to_owned();
-        Self {
-            name,
-            ty,
-            modifier: Modifier::NONE,
-            is_nullable: true,
-            is_hidden: false,
-            is_dropped: false,
-        }
-    }
-
-    /// Returns the name by which a statement finds the column. No identifier is empty.
-    pub(crate) fn name_in_scope(&self) -> &str {
-        if self.is_dropped { "" } else { &self.name }
+        Self { name, ty, modifier: Modifier::NONE, is_nullable: true, is_hidden: false }
     }
 }
 

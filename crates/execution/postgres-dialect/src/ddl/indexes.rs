@@ -64,7 +64,17 @@ impl Planner<'_> {
             let renaming = Alteration::RenameConstraint { from: from.into(), to: to.into() };
             return alter(&index.table, renaming);
         }
-        Err(Error::unsupported("renaming a relation other than a unique index of a typed table"))
+        match relation {
+            Relation::Index(index) if index.kind == IndexKind::Plain => {
+                let renamed = secondary_index(relation)?;
+                let mut own = index.table.indexes.iter().filter(|it| it.name == renamed.name);
+                if own.any(|it| it.columns.join(",") == to) {
+                    return Err(Error::unsupported("an index with the name of its column"));
+                }
+                Ok(Action::RenameIndex { index: renamed, to: to.to_owned() })
+            }
+            _ => Err(Error::unsupported("renaming this relation")),
+        }
     }
 
     pub(super) fn drop_indexes(&mut self, names: &[Name], if_exists: bool) -> Result<Action> {

@@ -8,7 +8,6 @@ use breccia_types::Partition;
 use breccia_types::table::check_name;
 
 use super::draft::Draft;
-use super::dropped::{check_alterations, preliminary_rename};
 use super::identities::restart_column;
 use super::names::{duplicate_relation, object_name};
 use super::options::Options;
@@ -69,11 +68,7 @@ impl Planner<'_> {
             return restart_column(table, column, *next);
         }
         let before = schema_to_alter(table)?;
-        let rename = preliminary_rename(table, clauses)?;
-        let is_preliminary = rename.is_some();
-        let clauses = if is_preliminary { rename.as_slice() } else { clauses };
         let draft = Draft::of(self, &table.name, Some(before), clauses)?;
-        check_alterations(table, &draft.alterations)?;
         if draft.schema.columns.is_empty() {
             return Err(Error::unsupported("a table without columns"));
         }
@@ -82,15 +77,16 @@ impl Planner<'_> {
             return Ok(Action::Nothing);
         }
         let partition = match &schema.change {
-            // A table without a primary key has another rule only if that was chosen.
-            Some(Change::Rekey { target }) if table.partition == Partition::WholeKey => {
+            // A shard key ends with its primary key, but any other rule was chosen.
+            Some(Change::Rekey { target })
+                if table.partition == Partition::WholeKey || table.partition.is_shard_key() =>
+            {
                 target.default_partition()
             }
             _ => table.partition,
         };
         let truncates = draft.truncates;
-        let change =
-            SchemaChange { partition, truncates, is_preliminary, ..change_to(table, schema) };
+        let change = SchemaChange { partition, truncates, ..change_to(table, schema) };
         Ok(Action::Alter(Box::new(change)))
     }
 }
@@ -102,13 +98,7 @@ pub(super) fn alter(table: &Arc<UserTable>, alteration: Alteration) -> Result<Ac
 }
 
 fn change_to(table: &Arc<UserTable>, schema: Schema) -> SchemaChange {
-    SchemaChange {
-        table: Arc::clone(table),
-        schema,
-        partition: table.partition,
-        truncates: false,
-        is_preliminary: false,
-    }
+    SchemaChange { table: Arc::clone(table), schema, partition: table.partition, truncates: false }
 }
 
 /// Plans a copy of the table that has the same columns, but another partition rule.

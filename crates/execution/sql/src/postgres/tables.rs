@@ -21,9 +21,9 @@ use crate::typed::Schemas;
 /// Describes a table and its indexes. No permission is checked.
 #[must_use]
 pub fn user_table(node: &Node, table: &Arc<Table>) -> UserTable {
-    let indexes = node.catalog().indexes_of(table.id).into_iter().map(|index| TableIndex {
+    let indexes = node.catalog().listed_indexes(table.id).into_iter().map(|index| TableIndex {
         id: index.id.get(),
-        columns: index.column_names(),
+        columns: index.columns,
         name: index.name,
     });
     let schema = node.catalog().schema_of(table.id);

@@ -7,10 +7,10 @@ use breccia_node::passes::Started;
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::ddl::SchemaChange;
 use breccia_postgres_values::{Error, SqlState};
-use breccia_schema::{Change, Key, Schema};
+use breccia_schema::{Key, Schema};
 use breccia_types::{Right, Table};
 
-use super::{Failure, reject_id, rejected_or_unknown};
+use super::{Failure, rejected_or_unknown};
 use crate::{Request, Statements};
 
 impl Statements {
@@ -19,22 +19,11 @@ impl Statements {
         change: SchemaChange,
         request: Request<'_>,
     ) -> Result<(), Failure> {
-        let SchemaChange { table: described, schema, partition, truncates, .. } = change;
+        let SchemaChange { table: described, schema, truncates, .. } = change;
         let table = self.table_to_alter(&described).await?;
         let from = described.schema.as_ref().map(|schema| schema.revision);
-        if let (Some(Change::Rekey { .. }), Some(from)) = (&schema.change, from) {
-            reject_id(request, "changing a primary key or a shard key")?;
-            return self.rekey(&table, from, schema.advanced(), partition, request).await;
-        }
-        match self.change_schema(&table, from, schema, request).await {
-            Err(Failure::Error(error))
-                if truncates && error.state() == SqlState::STRING_DATA_RIGHT_TRUNCATION =>
-            {
-                let unsupported = Error::unsupported("truncating strings in a USING clause");
-                Err(unsupported.with_detail(error.detail().unwrap_or(error.message())).into())
-            }
-            result => result,
-        }
+        let changing = self.change_schema(&table, from, schema, request).await;
+        changing.map_err(|failure| untruncated(failure, truncates))
     }
 
     pub(super) async fn convert_table(
@@ -85,5 +74,18 @@ impl Statements {
         let Started::Running(pass) = started else { return Err(Failure::Outdated) };
         self.await_pass(pass, request).await?;
         Ok(())
+    }
+}
+
+/// A conversion rejects the strings that a `using` clause asks to truncate.
+pub(super) fn untruncated(failure: Failure, truncates: bool) -> Failure {
+    match failure {
+        Failure::Error(error)
+            if truncates && error.state() == SqlState::STRING_DATA_RIGHT_TRUNCATION =>
+        {
+            let unsupported = Error::unsupported("truncating strings in a USING clause");
+            unsupported.with_detail(error.detail().unwrap_or(error.message())).into()
+        }
+        failure => failure,
     }
 }

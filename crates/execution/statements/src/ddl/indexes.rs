@@ -27,20 +27,30 @@ impl Statements {
             match self.node.indexes().create(&index.table, columns, Some(&index.name)).await {
                 Ok(created) if created.is_new => created,
                 Ok(_) => return Err(Failure::Outdated),
-                // The analysis finds the errors that PostgreSQL has, so this is our own limit.
-                Err(RequestError::InvalidArgument { argument: "index", reason }) => {
-                    return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, reason).into());
+                Err(error @ RequestError::InvalidArgument { .. }) => {
+                    return Err(failed_index(error));
                 }
                 Err(error) => return Err(rejected_or_unknown(error)),
             };
         // The index exists now, and queries are correct without it, so the statement cannot fail.
-        let building = timeout(BUILD_WAIT_MAX, self.await_build(created.status));
+        self.watch_build(created.status, request).await;
+        Ok(())
+    }
+
+    /// Waits for the indexes of a table that are being built.
+    pub(crate) async fn await_builds(&self, table: &str, request: Request<'_>) {
+        for status in self.node.indexes().list(Some(table)).await.unwrap_or_default() {
+            self.watch_build(status, request).await;
+        }
+    }
+
+    async fn watch_build(&self, status: IndexStatus, request: Request<'_>) {
+        let message = format!("index \"{}\" is still being built", status.index.name);
+        let building = timeout(BUILD_WAIT_MAX, self.await_build(status));
         if !matches!(request.cancel.run_until_cancelled(building).await, Some(Ok(true))) {
-            let message = format!("index \"{}\" is still being built", index.name);
             let warning = Error::new(SqlState::WARNING, message);
             request.host.notice(warning.with_hint("`breccia index list` shows the progress."));
         }
-        Ok(())
     }
 
     /// Returns whether the build has ended, or `false` as soon as it has a problem.
@@ -75,5 +85,15 @@ impl Statements {
             }
         }
         Ok(())
+    }
+}
+
+/// The analysis finds the errors that PostgreSQL has, so an invalid index exceeds our own limits.
+pub(super) fn failed_index(error: RequestError) -> Failure {
+    match error {
+        RequestError::InvalidArgument { argument: "index", reason } => {
+            Error::new(SqlState::FEATURE_NOT_SUPPORTED, reason).into()
+        }
+        error => error.into(),
     }
 }

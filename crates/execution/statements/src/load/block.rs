@@ -24,6 +24,7 @@ impl Destination {
         request: Request<'_>,
     ) -> Result<u64> {
         transaction.store_copies().await?;
+        transaction.install_draft(self.table.id).await?;
         transaction.make_room(request).await?;
         let is_private = transaction.is_private(self.table.id);
         let used = transaction.size();
@@ -42,8 +43,9 @@ impl Destination {
         }
         if !is_private {
             // A copy that replaces the table could not be validated against a snapshot.
-            let is_untouched =
-                !transaction.has_snapshot() && !transaction.has_written(self.table.id);
+            let is_untouched = !transaction.has_snapshot()
+                && !transaction.has_written(self.table.id)
+                && !breccia_schema::is_draft(self.schema.revision);
             return if is_untouched && self.is_empty().await? {
                 self.load_copy(transaction, first, source, request).await
             } else {
@@ -152,9 +154,10 @@ impl Destination {
         request: Request<'_>,
     ) -> Result<u64> {
         let mut view = transaction.view();
-        let copy = view.replace(&transaction.tables(), &self.table, CopyPurpose::Load).await;
+        let copy = transaction.tables().replace(&mut view, &self.table, CopyPurpose::Load).await;
         let staged = Self { table: copy.map_err(definite)?, ..self.clone() };
         let count = staged_result(staged.write_all(Some(first), source, request).await)?;
+        transaction.note_filled(staged.table.id);
         transaction.set_view(view)?;
         Ok(count)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::route::slot_of;
+use breccia_node::typed::Verdict;
 use breccia_node::{Spilled, StatementId, TableStep, TransactionSnapshot};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_resources::memory::REQUEST_COPIES;
@@ -37,6 +38,8 @@ struct Commit<'a> {
     id: Option<StatementId>,
     /// Whether the commit ends the transaction's locks.
     releases: bool,
+    /// The verdict of the transaction's migration, which must be finished before spills are drained.
+    verdict: Option<&'a Verdict>,
 }
 
 impl Statements {
@@ -50,12 +53,10 @@ impl Statements {
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(request.context().scope(async move {
-            let has_defined = transaction.has_defined();
-            let result = if has_defined {
-                Box::pin(self.commit_definitions(transaction, request)).await
-            } else {
-                transaction.commit(request).await
-            };
+            if transaction.has_defined() {
+                return Box::pin(self.commit_definitions(transaction, request)).await;
+            }
+            let result = transaction.commit(request).await;
             transaction.locks.release_all(result.is_ok()).done().await;
             result
         }))
@@ -63,7 +64,7 @@ impl Statements {
 }
 
 impl Transaction {
-    /// Commits the rows of one table now, so that no rollback undoes them.
+    /// Commits the rows of a private copy now, so that no rollback undoes them.
     pub(crate) async fn flush(&self, table: TableId) -> Result<()> {
         self.check_spills()?;
         self.complete_spill(table).await?;
@@ -79,7 +80,7 @@ impl Transaction {
 
     async fn commit(&self, request: Request<'_>) -> Result<()> {
         let steps = request.interruptible(self.steps()).await?;
-        self.commit_steps(steps, true).await
+        self.commit_steps(steps).await
     }
 
     /// Commits a transaction that has run one statement with `count` rows. Returns the result of an
@@ -92,7 +93,7 @@ impl Transaction {
         let steps = request.interruptible(self.steps()).await?;
         let summary = request.id.map(|_| Changed::summary(count, rand::random()));
         let spilled = Spilled { spills: self.locks.spills(), summary: summary.clone() };
-        let commit = Commit { spilled, snapshot: None, id: request.id, releases: true };
+        let commit = Commit { spilled, id: request.id, releases: true, ..Commit::default() };
         let edited = self.send(steps, commit).await?;
         let is_own = summary.is_none_or(|summary| edited.changed == [summary]);
         self.locks.release_all(is_own).done().await;
@@ -103,8 +104,15 @@ impl Transaction {
     /// proves are confirmed instead.
     pub(super) async fn steps(&self) -> Result<Vec<TableStep>> {
         self.check_spills()?;
+        self.follow_rewrites();
         for table in self.written_tables() {
             self.complete_spill(table).await?;
+        }
+        let locked = Vec::from_iter(self.buffer.lock().locked_tables.keys().copied());
+        for table in locked {
+            if self.names().is_some_and(|names| names.altered().any(|(id, _)| id == table)) {
+                self.install_draft(table).await?;
+            }
         }
         let mut steps = self.row_steps(None);
         // A snapshot must also be validated against the rows that were only locked.
@@ -143,10 +151,10 @@ impl Transaction {
         size: Size,
     ) -> Vec<TableStep> {
         let has_room = 2 * size.bytes <= TRANSACTION_BYTES_MAX;
-        let schema = self.node.catalog().schema_of(log.table.id);
+        let schema = self.schema_of(log.table.id);
         let guard = |entry: &Entry, stored: &Row| match &schema {
             // A rewrite does not wait for locks.
-            Some(schema) if !schema.rewrites().is_empty() => Guard::Changes(true),
+            _ if log.rewritten.is_some() => Guard::Changes(true),
             // The claims of unique values are planned from the old row, which this saves reading.
             Some(schema)
                 if has_room
@@ -176,7 +184,7 @@ impl Transaction {
             let is_shared = mode == RowMode::KeyShare && self.has_snapshot();
             if buffer.overlay.get(id, &key).is_none() && !is_replaced && !is_shared {
                 let action = actions.entry(id).or_insert_with(|| {
-                    let revision = self.node.catalog().schema_of(id).map(|it| it.revision);
+                    let revision = self.schema_of(id).map(|it| it.revision);
                     Arc::new(Action { revision, ..Action::default() })
                 });
                 steps.push(step_of(table, placeholder(table, key, action)));
@@ -194,27 +202,50 @@ impl Transaction {
     }
 
     /// Commits the last steps and all spills, which must be valid for the snapshot if there is one.
-    pub(super) async fn commit_steps(&self, steps: Vec<TableStep>, releases: bool) -> Result<()> {
+    pub(super) async fn commit_steps(&self, steps: Vec<TableStep>) -> Result<()> {
+        self.commit_last(steps, None).await.map(drop)
+    }
+
+    /// Like [`Transaction::commit_steps`], but keeps the locks, and leaves the spills undrained.
+    pub(super) async fn commit_deciding(
+        &self,
+        steps: Vec<TableStep>,
+        verdict: &Verdict,
+    ) -> Result<Edited> {
+        self.commit_last(steps, Some(verdict)).await
+    }
+
+    async fn commit_last(
+        &self,
+        steps: Vec<TableStep>,
+        verdict: Option<&Verdict>,
+    ) -> Result<Edited> {
         let spills = self.locks.spills();
         let snapshot = self.snapshot().filter(|_| !(steps.is_empty() && spills.is_empty()));
         let spilled = Spilled { spills, summary: None };
-        let commit = Commit { spilled, snapshot: snapshot.as_deref(), id: None, releases };
-        self.send(steps, commit).await.map(drop)
+        let releases = verdict.is_none();
+        let commit = Commit { spilled, snapshot: snapshot.as_deref(), id: None, releases, verdict };
+        self.send(steps, commit).await
     }
 
     async fn send(&self, steps: Vec<TableStep>, commit: Commit<'_>) -> Result<Edited> {
-        let Commit { spilled, snapshot, id, releases } = commit;
-        let writes = !self.written_tables().is_empty() || id.is_some();
-        let transactions =
-            self.node.transactions().holding(&self.locks, releases).including(&spilled);
+        let Commit { spilled, snapshot, id, releases, verdict } = commit;
+        let writes = !self.written_tables().is_empty() || id.is_some() || verdict.is_some();
+        let transactions = self
+            .node
+            .transactions()
+            .holding(&self.locks, releases)
+            .including(&spilled)
+            .deciding(verdict);
         let sent = if let Some(snapshot) = snapshot {
             Box::pin(snapshot.commit(transactions, steps)).await
         } else {
-            let id = id.or_else(|| self.id_for(&steps).filter(|_| spilled.spills.is_empty()));
+            let is_alone = spilled.spills.is_empty() && verdict.is_none();
+            let id = id.or_else(|| self.id_for(&steps).filter(|_| is_alone));
             transactions.edit(steps, id).await
         };
         let error = match sent {
-            Ok(edited) if spilled.spills.is_empty() => return Ok(edited),
+            Ok(edited) if spilled.spills.is_empty() || verdict.is_some() => return Ok(edited),
             Ok(edited) => {
                 Box::pin(self.locks.drain(&spilled.spills)).await;
                 return Ok(edited);

@@ -1,20 +1,20 @@
-//! The tables as a transaction sees them, and the changes that its rollbacks cannot undo.
+//! The tables as a transaction and each of its savepoints see them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use breccia_node::typed::{BlockTables, CopyPurpose, TableNames};
+use breccia_node::typed::{BlockTables, TableNames};
 use breccia_postgres_dialect::{Catalog, UserTable};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_reader::overlay::Overlay;
 use breccia_resources::memory::Reservation;
-use breccia_schema::{ColumnId, Schema};
+use breccia_schema::Schema;
 use breccia_sql::Sql;
 use breccia_sql::postgres::user_table;
-use breccia_types::{RequestError, Table, TableId};
+use breccia_types::{RequestError, TableId};
 
-use super::Transaction;
-use crate::errors::partly_done;
+use super::{Transaction, conflict};
+use crate::errors::definite;
 use crate::{Request, Statements};
 
 /// The most names that the views of all savepoints may have together.
@@ -25,35 +25,20 @@ const ITEM_BYTES: usize = 256;
 #[derive(Default)]
 pub(super) struct Definitions {
     /// `None` while the transaction sees the same tables as everyone.
-    pub(super) view: Option<Arc<View>>,
+    view: Option<Arc<TableNames>>,
     /// The distinct views of savepoints, each by its first mark.
-    saved: BTreeMap<u64, Arc<View>>,
+    saved: BTreeMap<u64, Arc<TableNames>>,
     tables: Option<Arc<BlockTables>>,
     /// Every private copy so far, with the stamp of the last change that its shards have stored.
     pub(super) copies: BTreeMap<TableId, u64>,
     /// The private copies whose shards have received rows.
     pub(super) filled: BTreeSet<TableId>,
-    /// The live tables that were changed at once, with the stamp of the last such change.
-    pub(super) changed_at_once: BTreeMap<String, u64>,
-    /// The schemas of live tables before the transaction altered them.
-    pub(super) first_schemas: BTreeMap<TableId, Arc<Schema>>,
-    /// The error of an early commit of rows whose outcome is unknown.
-    doubt: Option<Error>,
-    /// Whether the current statement has committed rows, in any of its attempts.
-    has_committed_early: bool,
     catalog: Option<CachedCatalog>,
-}
-
-/// The definitions that wait for the commit.
-#[derive(Clone, Default)]
-pub(crate) struct View {
-    pub(crate) names: Arc<TableNames>,
-    pub(crate) dropped_columns: BTreeMap<TableId, BTreeSet<ColumnId>>,
 }
 
 struct CachedCatalog {
     shared: Arc<Catalog>,
-    view: Arc<View>,
+    view: Arc<TableNames>,
     /// The revision of the cluster state, because `shared` does not change with private copies.
     revision: u64,
     own: Arc<Catalog>,
@@ -103,28 +88,30 @@ impl Transaction {
             Arc::new(Catalog::new(tables).with_unlisted(shared.unlisted().clone()))
         };
         let memory = self.memory.account().reservation();
-        memory.set(ITEM_BYTES * (definitions.saved_weight() + view.catalog_weight(&own)));
+        memory.set(ITEM_BYTES * (definitions.saved_weight() + catalog_weight(&view, &own)));
         definitions.catalog =
             Some(CachedCatalog { shared, view, revision, own: Arc::clone(&own), _memory: memory });
         own
     }
 
-    fn describe(&self, view: &View, shared: &Catalog, earlier: &Catalog) -> Vec<Arc<UserTable>> {
-        let node = self.node.catalog().with_names(Arc::clone(&view.names));
+    fn describe(
+        &self,
+        view: &Arc<TableNames>,
+        shared: &Catalog,
+        earlier: &Catalog,
+    ) -> Vec<Arc<UserTable>> {
+        let node = self.node.catalog().with_names(Arc::clone(view));
         let known = node.catalog().known_tables();
+        let mut own = BTreeSet::from_iter(view.altered().map(|(_, name)| name));
         let mut tables = shared.tables().to_vec();
-        tables.retain(|table| !view.names.contains(&table.name));
-        for name in view.names.all().filter(|name| view.names.copy(name).is_some()) {
+        tables.retain(|table| !view.contains(&table.name) && !own.contains(table.name.as_str()));
+        own.extend(view.all().filter(|name| view.copy(name).is_some()));
+        for name in own {
             let position = known.binary_search_by(|table| table.name.as_str().cmp(name));
-            let copy = position.ok().and_then(|position| known.get(position));
-            let described = copy.map(|copy| Arc::new(user_table(&node, copy)));
+            let found = position.ok().and_then(|position| known.get(position));
+            let described = found.map(|table| Arc::new(user_table(&node, table)));
             // If an expired copy vanished, `create table if not exists` would conceal the loss.
             tables.extend(described.or_else(|| earlier.table(name).cloned()));
-        }
-        for table in &mut tables {
-            if let Some(dropped) = view.dropped_columns.get(&TableId::new(table.id)) {
-                Arc::make_mut(table).hide_dropped(dropped);
-            }
         }
         tables.sort_by_key(|table| table.id);
         tables
@@ -144,7 +131,42 @@ impl Transaction {
     }
 
     pub(crate) fn names(&self) -> Option<Arc<TableNames>> {
-        self.definitions.lock().view.as_ref().map(|view| Arc::clone(&view.names))
+        self.definitions.lock().view.clone()
+    }
+
+    /// Returns the schema of a table, which is its draft if the transaction has altered it.
+    pub(crate) fn schema_of(&self, table: TableId) -> Option<Arc<Schema>> {
+        let drafted = self.names().and_then(|names| names.schema(table).cloned());
+        drafted.or_else(|| self.committed_schema(table))
+    }
+
+    pub(crate) fn committed_schema(&self, table: TableId) -> Option<Arc<Schema>> {
+        self.node.catalog().schema_of(table)
+    }
+
+    /// Has the shards enforce the present draft of a table, which must precede any write to it.
+    pub(crate) async fn install_draft(&self, table: TableId) -> Result<()> {
+        match self.names().filter(|names| names.schema(table).is_some()) {
+            Some(names) => self.install(&names, table).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Like [`Transaction::install_draft`], for a view that the transaction does not have yet.
+    pub(crate) async fn install(&self, view: &TableNames, table: TableId) -> Result<()> {
+        self.tables().install(view, table, self.locks.migrator(0)).await.map_err(
+            |error| match error {
+                RequestError::SchemaChanged { .. } => conflict("a concurrent change to a table"),
+                error => definite(error),
+            },
+        )
+    }
+
+    /// Whether a table is a private copy that has never had a row.
+    pub(crate) fn is_unused(&self, table: TableId) -> bool {
+        self.is_private(table)
+            && !self.has_written(table)
+            && !self.definitions.lock().filled.contains(&table)
     }
 
     pub(crate) fn is_private(&self, table: TableId) -> bool {
@@ -157,18 +179,18 @@ impl Transaction {
     }
 
     /// Returns a copy of the view, which a statement changes and then passes to `set_view`.
-    pub(crate) fn view(&self) -> View {
+    pub(crate) fn view(&self) -> TableNames {
         self.definitions.lock().view.as_deref().cloned().unwrap_or_default()
     }
 
-    pub(crate) fn set_view(&self, view: View) -> Result<()> {
+    pub(crate) fn set_view(&self, view: TableNames) -> Result<()> {
         self.tick();
         let mut definitions = self.definitions.lock();
         if definitions.saved_weight() > SAVED_NAMES_MAX {
             let message = "the transaction has too many savepoints between definitions of tables";
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        for copy in view.names.copies() {
+        for copy in view.copies() {
             definitions.copies.entry(copy).or_default();
         }
         definitions.view = Some(Arc::new(view));
@@ -183,94 +205,44 @@ impl Transaction {
     pub(crate) fn note_filled(&self, copy: TableId) {
         self.definitions.lock().filled.insert(copy);
     }
-
-    /// Makes every later rollback report this error, so that the transaction cannot continue.
-    pub(crate) fn note_doubt(&self, error: Error) {
-        self.definitions.lock().doubt = Some(error);
-    }
-
-    /// Notes that the current statement has committed buffered rows.
-    pub(crate) fn note_early_commit(&self) {
-        self.definitions.lock().has_committed_early = true;
-    }
-
-    pub(crate) fn forget_early_commit(&self) {
-        self.definitions.lock().has_committed_early = false;
-    }
-
-    /// Returns the error that ends a definition: 40003 if one of its attempts has committed rows.
-    #[must_use]
-    pub fn definition_error(&self, cause: Error) -> Error {
-        if std::mem::take(&mut self.definitions.lock().has_committed_early) {
-            return partly_done(&cause, "the earlier writes to this table");
-        }
-        cause
-    }
-
-    /// Notes that other clients already see a change to a table.
-    pub(crate) fn note_changed_at_once(&self, table: &str) {
-        let stamp = self.tick();
-        self.definitions.lock().changed_at_once.insert(table.to_owned(), stamp);
-    }
 }
 
 impl Definitions {
     fn saved_weight(&self) -> usize {
-        self.saved.values().map(|view| view.weight()).sum()
+        self.saved.values().map(|view| 1 + view.weight()).sum()
     }
 
-    /// Returns a warning for each table that keeps a later change. An error changes nothing.
-    pub(super) fn roll_back_to(&mut self, mark: u64) -> Result<Vec<Error>> {
-        if let Some(error) = &self.doubt {
-            return Err(error.clone());
-        }
-        let view = self.saved.range(..=mark).next_back().map(|(_, view)| Arc::clone(view));
+    /// An error changes nothing.
+    pub(super) fn roll_back_to(&mut self, mark: u64) -> Result<()> {
         let has_changed = |copy| self.copies.get(&copy).is_some_and(|stamp| *stamp > mark);
-        if let Some(View { names, .. }) = view.as_deref()
-            && let Some(name) = names.all().find(|name| names.copy(name).is_some_and(has_changed))
+        if let Some(view) = self.view_at(mark)
+            && let Some(name) = view.all().find(|name| view.copy(name).is_some_and(has_changed))
         {
-            let what = format!("undoing a load or schema change of the new table \"{name}\"");
+            let what = format!("undoing a large load of the new table \"{name}\"");
             let hint = "Roll back the transaction, or to a savepoint that is older than the table.";
             return Err(Error::unsupported(what).with_hint(hint));
         }
+        self.return_to(mark);
+        Ok(())
+    }
+
+    /// Drops the views that are newer than a savepoint, and with them their copies and drafts.
+    pub(super) fn return_to(&mut self, mark: u64) {
+        self.view = self.view_at(mark).cloned();
         self.saved.retain(|saved, _| *saved <= mark);
-        self.view = view;
-        self.has_committed_early = false;
-        let kept = self.changed_at_once.iter().filter(|(_, stamp)| **stamp > mark);
-        let warnings = kept.map(|(name, _)| {
-            let message = format!("table \"{name}\" keeps the changes that took effect at once");
-            Error::new(SqlState::WARNING, message)
-        });
-        Ok(warnings.collect())
+        self.catalog = None;
+    }
+
+    fn view_at(&self, mark: u64) -> Option<&Arc<TableNames>> {
+        self.saved.range(..=mark).next_back().map(|(_, view)| view)
     }
 }
 
-impl View {
-    /// Gives the name of a table to an empty copy, and returns that.
-    pub(crate) async fn replace(
-        &mut self,
-        tables: &BlockTables,
-        table: &Table,
-        purpose: CopyPurpose,
-    ) -> std::result::Result<Arc<Table>, RequestError> {
-        let copy = tables.replace(Arc::make_mut(&mut self.names), table, purpose).await?;
-        if let Some(columns) = self.dropped_columns.remove(&table.id) {
-            self.dropped_columns.insert(copy.id, columns);
-        }
-        Ok(copy)
-    }
-
-    /// Each table has a key and often a sequence. The columns of unchanged tables are shared.
-    fn catalog_weight(&self, catalog: &Catalog) -> usize {
-        let weights = catalog.tables().iter().map(|table| {
-            let is_own = self.names.contains(&table.name)
-                || self.dropped_columns.contains_key(&TableId::new(table.id));
-            3 + table.indexes.len() + if is_own { table.columns.len() } else { 0 }
-        });
-        weights.sum()
-    }
-
-    fn weight(&self) -> usize {
-        1 + self.names.all().len() + self.dropped_columns.values().map(BTreeSet::len).sum::<usize>()
-    }
+/// Each table has a key and often a sequence. The columns of unchanged tables are shared.
+fn catalog_weight(view: &TableNames, catalog: &Catalog) -> usize {
+    let weights = catalog.tables().iter().map(|table| {
+        let is_own = view.contains(&table.name) || view.schema(TableId::new(table.id)).is_some();
+        3 + table.indexes.len() + if is_own { table.columns.len() } else { 0 }
+    });
+    weights.sum()
 }

@@ -112,8 +112,13 @@ impl Statements {
 }
 
 impl Transaction {
-    /// Releases the locks that were taken after a mark, ahead of the rollback to it.
+    /// Releases the locks and the drafts that are newer than a savepoint, ahead of the rollback to it.
     pub fn release_after(&self, mark: u64) {
+        self.definitions.lock().return_to(mark);
+        self.release_locks_after(mark);
+    }
+
+    pub(super) fn release_locks_after(&self, mark: u64) {
         self.keep_releasing(self.locks.release_from(mark + 1, |_, _| false));
         self.keep_releasing(self.locks.undo_spills(mark));
         self.note_spills();
@@ -121,6 +126,7 @@ impl Transaction {
 
     /// Releases all locks of a transaction that has been rolled back.
     pub fn release_all(&self) {
+        self.definitions.lock().return_to(0);
         self.keep_releasing(self.locks.release_all(false));
     }
 

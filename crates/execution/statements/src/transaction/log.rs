@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use breccia_reader::overlay::{BufferedRow, Overlay};
+use breccia_schema::Schema;
 use breccia_schema::UniqueValue;
 use breccia_types::edit::Edit;
 use breccia_types::kv::{Expiry, Row};
@@ -18,6 +19,8 @@ pub(super) const ENTRY_BYTES: usize = size_of::<Entry>() + 256;
 
 pub(super) struct Log {
     pub(super) table: Arc<Table>,
+    /// The schema of the first edit, if the stored rows were being rewritten to it.
+    pub(super) rewritten: Option<Arc<Schema>>,
     entries: Vec<Entry>,
     /// The latest entry of each row.
     positions: HashMap<Bytes, usize>,
@@ -59,8 +62,15 @@ struct Claim {
 }
 
 impl Log {
-    pub(super) fn new(table: Arc<Table>) -> Self {
-        Self { table, entries: Vec::new(), positions: HashMap::new(), claims: BTreeSet::new() }
+    pub(super) fn new(table: Arc<Table>, schema: Option<&Arc<Schema>>) -> Self {
+        let rewritten = schema.filter(|schema| !schema.rewrites().is_empty()).cloned();
+        Self {
+            table,
+            rewritten,
+            entries: Vec::new(),
+            positions: HashMap::new(),
+            claims: BTreeSet::new(),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -78,6 +88,14 @@ impl Log {
     /// The revision of the schema for which the edits were planned.
     pub(super) fn revision(&self) -> Option<u64> {
         self.edits().next()?.action.revision
+    }
+
+    pub(super) fn set_revision(&mut self, revision: u64, overlay: &mut Overlay) {
+        for Entry { edit, row, .. } in &mut self.entries {
+            Arc::make_mut(&mut edit.action).revision = Some(revision);
+            row.revision = Some(revision);
+            overlay.set(self.table.id, edit.key.clone(), Some(row.clone()));
+        }
     }
 
     pub(super) fn positions(&self) -> Range<usize> {
@@ -124,23 +142,6 @@ impl Log {
 
     pub(super) fn last_stamp(&self) -> u64 {
         self.entries.last().map_or(0, |entry| entry.stamp)
-    }
-
-    pub(super) fn has_deleted(&self) -> bool {
-        self.rows().any(|entry| entry.stored.is_some() && entry.row.value.is_none())
-    }
-
-    /// Whether a statement has only deleted rows, unlike an update that changes their keys.
-    pub(super) fn has_run_delete(&self) -> bool {
-        let mut statements = self.entries.chunk_by(|left, right| left.stamp == right.stamp);
-        statements.any(|entries| entries.iter().all(|entry| entry.row.value.is_none()))
-    }
-
-    /// Returns the latest entry of each row, in the order of the log.
-    pub(super) fn rows(&self) -> impl Iterator<Item = &Entry> {
-        let is_latest =
-            |(at, entry): &(usize, &Entry)| self.positions.get(&entry.edit.key) == Some(at);
-        self.entries.iter().enumerate().filter(is_latest).map(|(_, entry)| entry)
     }
 
     pub(super) fn latest(&self, key: &[u8]) -> Option<&Entry> {

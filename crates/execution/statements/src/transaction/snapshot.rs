@@ -73,18 +73,6 @@ impl Transaction {
         self.buffer.lock().snapshot.clone()
     }
 
-    /// Lets the next statement take a snapshot that has the transaction's own change to a table.
-    /// Returns `false` if the transaction already depends on the present one.
-    pub(crate) fn release_snapshot(&self) -> bool {
-        let Some(snapshot) = self.snapshot() else { return true };
-        let written = self.written_tables();
-        if snapshot.is_used() || !written.into_iter().all(|table| self.is_private(table)) {
-            return false;
-        }
-        self.set_snapshot(None);
-        true
-    }
-
     /// Reads committed or spilled rows with the permissions of a node handle, from the snapshot if there is one.
     pub(crate) async fn committed(
         &self,
@@ -92,7 +80,7 @@ impl Transaction {
         table: &Table,
         keys: &[Bytes],
     ) -> std::result::Result<Vec<Option<Row>>, RequestError> {
-        let revision = || self.node.catalog().schema_of(table.id).map(|schema| schema.revision);
+        let revision = || self.schema_of(table.id).map(|schema| schema.revision);
         let mut snapshot = None;
         if self.has_snapshot() {
             self.take_snapshot().await.map_err(|error| violation(&error, &[]))?;
@@ -110,7 +98,7 @@ impl Transaction {
     }
 
     /// Returns a handle like `node` that sees the present spills.
-    pub(super) fn with_spills(&self, node: &Node) -> Node {
+    pub(crate) fn with_spills(&self, node: &Node) -> Node {
         node.scans().with_spills(self.buffer.lock().overlay.spills())
     }
 

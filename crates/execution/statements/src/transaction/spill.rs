@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use breccia_node::SpillRound;
 use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_schema::committed_revision;
 use breccia_shard::unique::{ENTRIES, EntryId};
-use breccia_types::{RequestError, TableId};
+use breccia_types::{RequestError, Table, TableId};
 use bytes::Bytes;
 
 use super::commit::conflict;
@@ -21,13 +22,11 @@ const KEPT_SIZE: Size = Size { steps: SPILL_SIZE.steps / 4, bytes: SPILL_SIZE.by
 /// Each savepoint costs a round, so a buffer with more than this may grow to twice the size.
 const SAVEPOINTS_FEW: usize = 64;
 
-/// What the statements that define tables need to know about spilled writes.
+/// A table of which the shards have some writes.
 pub(super) struct SpilledTable {
-    pub(super) name: String,
+    pub(super) table: Arc<Table>,
+    /// The revision of the last round.
     pub(super) revision: Option<u64>,
-    pub(super) only_fills: bool,
-    pub(super) has_deleted: bool,
-    pub(super) has_run_delete: bool,
 }
 
 impl Transaction {
@@ -78,19 +77,57 @@ impl Transaction {
         });
         for (table, _) in sizes {
             if self.size().reaches(KEPT_SIZE) {
-                let only_fills = self.only_fills(table, request).await?;
-                self.spill_table(table, only_fills, request.lock_options(0).process_id).await?;
+                self.spill_table(table, request.lock_options(0).process_id).await?;
             }
         }
         Ok(())
     }
 
-    /// Spills the buffered rows of a table that already has a spill, ahead of their commit.
-    pub(super) async fn complete_spill(&self, table: TableId) -> Result<()> {
-        if self.locks.has_spill(table) { self.spill_table(table, false, 0).await } else { Ok(()) }
+    /// Spills all buffered rows of a table, so that they are checked against the schema for which they
+    /// were written, and a scan finds them.
+    pub(crate) async fn spill_before_alter(
+        &self,
+        table: &Table,
+        request: Request<'_>,
+    ) -> Result<()> {
+        self.follow_rewrites();
+        let revision = self.schema_of(table.id).map(|schema| schema.revision);
+        self.check_revision(table, revision).map_err(definite)?;
+        self.spill_table(table.id, request.lock_options(0).process_id).await
     }
 
-    async fn spill_table(&self, table: TableId, only_fills: bool, process_id: i32) -> Result<()> {
+    /// Prepares the writes of a table for their commit. If it has a spill, that gets the buffered
+    /// rows, and the revision of the present draft.
+    pub(super) async fn complete_spill(&self, table: TableId) -> Result<()> {
+        self.install_draft(table).await?;
+        if !self.locks.has_spill(table) {
+            return Ok(());
+        }
+        self.spill_table(table, 0).await?;
+        let revision = self.schema_of(table).map(|schema| schema.revision);
+        let mut outdated = None;
+        if let Some(spilled) = self.buffer.lock().spilled.get_mut(&table)
+            && spilled.revision != revision
+            && is_same_base(spilled.revision, revision)
+        {
+            spilled.revision = revision;
+            outdated = Some(Arc::clone(&spilled.table));
+        }
+        let Some(table) = outdated else { return Ok(()) };
+        let stamp = self.tick();
+        let savepoint = self.last_savepoint();
+        let round =
+            SpillRound { table, revision, steps: Vec::new(), stamp, savepoint, process_id: 0 };
+        let spilling = self.node.transactions().spill(&self.locks, round);
+        spilling.await.map_err(|it| self.failed_spill(it))?;
+        self.note_spills();
+        Ok(())
+    }
+
+    async fn spill_table(&self, table: TableId, process_id: i32) -> Result<()> {
+        if self.buffer.lock().logs.contains_key(&table) {
+            self.install_draft(table).await?;
+        }
         let mut rounds = Vec::new();
         // An older lock than a row's first savepoint must outlast a rollback to that.
         let mut first_savepoints = HashMap::<Bytes, u64>::new();
@@ -108,14 +145,7 @@ impl Transaction {
                 let savepoint = segment.savepoint;
                 rounds.push(SpillRound { table, revision, steps, stamp, savepoint, process_id });
             }
-            let earlier = buffer.spilled.remove(&table);
-            let has_deleted =
-                earlier.as_ref().is_some_and(|it| it.has_deleted) || log.has_deleted();
-            let has_run_delete =
-                earlier.is_some_and(|it| it.has_run_delete) || log.has_run_delete();
-            let name = log.table.name.clone();
-            let spilled = SpilledTable { name, revision, only_fills, has_deleted, has_run_delete };
-            buffer.spilled.insert(table, spilled);
+            buffer.spilled.insert(table, SpilledTable { table: Arc::clone(&log.table), revision });
         }
         self.reserve_copies(rounds.iter().flat_map(|round| &round.steps)).await?;
         for round in rounds {
@@ -153,7 +183,11 @@ impl Transaction {
     /// Whether a spilled table has another schema now. Such a change discards the spill.
     pub(super) fn has_outdated_spill(&self) -> bool {
         let revision_of = |id| self.node.catalog().schema_of(id).map(|it| it.revision);
-        self.buffer.lock().spilled.iter().any(|(id, it)| it.revision != revision_of(*id))
+        self.buffer
+            .lock()
+            .spilled
+            .iter()
+            .any(|(id, it)| !is_same_base(it.revision, revision_of(*id)))
     }
 
     fn failed_spill(&self, error: RequestError) -> Error {
@@ -172,4 +206,9 @@ impl Transaction {
             error => definite(error),
         }
     }
+}
+
+/// Whether two revisions are the same, or differ only by the transaction's own drafts.
+pub(super) fn is_same_base(one: Option<u64>, other: Option<u64>) -> bool {
+    one.map(committed_revision) == other.map(committed_revision)
 }

@@ -41,6 +41,7 @@ impl Transaction {
         if edits.iter().any(|edit| edit.action.revision != revision) {
             return Err(RequestError::SchemaChanged { id: table.id });
         }
+        self.follow_rewrites();
         self.check_revision(table, revision)?;
         self.take_snapshot().await.map_err(rejection)?;
         self.node.transactions().admit(table, &edits).await.map_err(failed_read)?;
@@ -68,11 +69,26 @@ impl Transaction {
         result.map(|()| trial.changed)
     }
 
-    fn check_revision(&self, table: &Table, revision: Option<u64>) -> Result<()> {
+    /// Keeps buffered rows valid after the end of a rewrite, which changes only the revision.
+    pub(super) fn follow_rewrites(&self) {
+        let buffer = &mut *self.buffer.lock();
+        for log in buffer.logs.values_mut() {
+            if let Some(earlier) = &log.rewritten
+                && let Some(present) = self.node.catalog().schema_of(log.table.id)
+                && log.revision() == Some(earlier.revision)
+                && present.revision != earlier.revision
+                && *present == earlier.advanced()
+            {
+                log.set_revision(present.revision, &mut buffer.overlay);
+            }
+        }
+    }
+
+    pub(super) fn check_revision(&self, table: &Table, revision: Option<u64>) -> Result<()> {
         let buffer = self.buffer.lock();
         let spilled = buffer.spilled.get(&table.id).map(|spilled| spilled.revision);
         let first = spilled.or_else(|| buffer.logs.get(&table.id).map(Log::revision));
-        if first.is_none_or(|first| first == revision) {
+        if first.is_none_or(|first| super::spill::is_same_base(first, revision)) {
             return Ok(());
         }
         let message = format!("table \"{}\" was altered during the transaction", table.name);
@@ -86,6 +102,11 @@ impl Transaction {
         trial: &mut Trial,
     ) -> Result<()> {
         let committed = self.lock_edited(table, &edits, trial).await?;
+        // The holder of a lock may have altered the table.
+        let revision = trial.codec.as_ref().map(|codec| codec.schema().revision);
+        if self.schema_of(table.id).map(|schema| schema.revision) != revision {
+            return Err(RequestError::SchemaChanged { id: table.id });
+        }
         for (index, (edit, row)) in edits.into_iter().zip(committed).enumerate() {
             self.try_edit(table, edit, row, trial)?;
             if (index + 1).is_multiple_of(EDITS_PER_TURN) {
@@ -107,7 +128,9 @@ impl Transaction {
         trial: &mut Trial,
     ) -> Result<()> {
         let buffer = &mut *self.buffer.lock();
-        let log = buffer.logs.entry(table.id).or_insert_with(|| Log::new(Arc::clone(table)));
+        let log = buffer.logs.entry(table.id).or_insert_with(|| {
+            Log::new(Arc::clone(table), trial.codec.as_ref().map(RowCodec::schema))
+        });
         trial.edit(edit, committed, log, &mut buffer.overlay)?;
         if log.is_empty() {
             buffer.logs.remove(&table.id);

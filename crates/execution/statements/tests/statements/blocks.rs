@@ -14,7 +14,7 @@ use crate::cluster::{Client, cluster, node};
 use crate::ddl::script;
 
 /// Returns a client of a node whose table `t` has two rows.
-async fn client() -> Client {
+pub(crate) async fn client() -> Client {
     let client = Client::new(&node().await);
     let lines = "create table t (id serial primary key, n int)
         insert into t (n) values (10), (20)";
@@ -22,7 +22,7 @@ async fn client() -> Client {
     client
 }
 
-async fn begin(client: &Client, lines: &str) -> Client {
+pub(crate) async fn begin(client: &Client, lines: &str) -> Client {
     let block = client.begin(Isolation::ReadCommitted);
     script(&block, lines).await;
     block
@@ -62,8 +62,9 @@ async fn pandas_replaces_a_table_only_at_the_commit() {
         select b from frame where index = 0 => new";
     let abandoned = begin(&client, lines).await;
     let private = id_of(&abandoned, "frame").await;
-    script(&other, "insert into frame values ('unblocked')").await;
+    let writer = other.start("insert into frame values ('unblocked')").await;
     drop(abandoned);
+    assert_eq!(writer.await.unwrap(), "INSERT 0 1");
     wait_until("the copy is gone", async || client.node.catalog().schema_of(private).is_none())
         .await;
 
@@ -152,7 +153,7 @@ async fn a_savepoint_brings_back_tables_and_their_buffered_rows() {
         "alter table u add primary key (n)",
     ] {
         script(&block, lines).await;
-        assert_eq!(transaction.roll_back_to(mark), Ok(Vec::new()), "{lines}");
+        assert_eq!(transaction.roll_back_to(mark), Ok(()), "{lines}");
     }
     script(&block, "insert into u values (2)\ncommit").await;
     let lines = "select sum(n) from t => 60
@@ -168,73 +169,13 @@ async fn a_conflicting_definition_fails_the_commit_before_any_row_changes() {
         ("create table u (n int)", "create table u (n int, m int)"),
         ("truncate u", "alter table u add k int"),
         ("truncate u", "create index on u (n)"),
-        ("alter table u drop m", "truncate u"),
-        ("drop table u", "drop table u\ncreate table u (n int)"),
+        ("create index on u (m)", "alter table u rename m to j"),
     ] {
         let block = begin(&client, &format!("delete from t\ncreate table v (n int)\n{own}")).await;
         script(&client, rival).await;
         assert_eq!(block.answer("commit").await, "error 40001", "{own}");
     }
     script(&client, "select count(*) from t => 2\nselect * from v => error 42P01").await;
-}
-
-#[tokio::test]
-async fn alembic_alters_a_live_table_at_once_but_a_rollback_loses_nothing() {
-    let client = client().await;
-    let lines = "ALTER TABLE t ADD COLUMN m BIGINT
-        update t set m = 2 * n
-        ALTER TABLE t ALTER COLUMN m SET NOT NULL
-        ALTER TABLE t DROP COLUMN n
-        insert into t values (3, 60) returning * => 3|60; INSERT 0 1
-        select n from t => error 42703
-        update t set n = 1 => error 42703
-        alter table t add unique (n) => error 42703
-        delete from t where id = 1
-        alter table t add unique (m) => error 0A000";
-    let block = begin(&client, lines).await;
-    assert_eq!(take_warnings(&client), 3);
-    assert_eq!(block.transaction.unwrap().roll_back_to(0).unwrap().len(), 1);
-    script(&client, "select * from t order by id => 1|10|20; 2|20|40").await;
-    begin(&client, "alter table t drop m\ninsert into t values (3, 3) => error 0A000").await;
-
-    let block = begin(&client, "ALTER TABLE t DROP COLUMN n\nALTER TABLE t RENAME m TO n").await;
-    script(&client, "select n_dropped, n from t where id = 1 => 10|20").await;
-    script(&block, "update t set n = n + 1\ncommit").await;
-    script(&client, "select * from t order by id => 1|21; 2|41").await;
-}
-
-#[tokio::test]
-async fn an_error_after_a_lasting_change_is_not_reported_as_definite() {
-    let client = client().await;
-    let lines = "insert into t values (3, 0)\nalter table t add check (n > 0) => error 40003";
-    begin(&client, lines).await;
-    // Reusing the name takes two attempts, and only the first commits the row.
-    let lines = "insert into t values (4, 0)
-        alter table t drop n
-        alter table t add n int not null => error 40003";
-    begin(&client, lines).await;
-    script(&client, "select id from t where id = 4 => 4").await;
-    // A statement that commits nothing still has a definite error.
-    let lines = "insert into t values (5, 0)
-        alter table t add k int
-        alter table t add check (id < 0) => error 23514";
-    begin(&client, lines).await;
-    let block = begin(&client, "alter table t add m int\ncreate table u (n int)").await;
-    script(&client, "create table u (n int)").await;
-    script(&block, "commit => error 40003").await;
-}
-
-#[tokio::test]
-async fn an_alter_commits_a_backfill_but_never_an_overwritten_value() {
-    let client = client().await;
-    script(&client, "insert into t values (3, null)").await;
-    let lines = "alter table t add m int default 0
-        update t set m = id, n = coalesce(n, 30)
-        alter table t alter n set not null
-        update t set n = 100 * n
-        alter table t rename n to cents => error 0A000";
-    begin(&client, lines).await;
-    script(&client, "select n, m from t order by id => 10|1; 20|2; 30|3").await;
 }
 
 #[tokio::test]
@@ -253,38 +194,14 @@ async fn a_transaction_alters_a_table_that_it_has_locked_and_keeps_the_locks() {
 }
 
 #[tokio::test]
-async fn a_new_table_is_published_before_its_rows_leave_the_old_one() {
+async fn rows_move_between_tables_in_one_commit() {
     let client = client().await;
     let block = begin(&client, "create table archive as select * from t\ndelete from t").await;
     script(&client, "alter table t add m int").await;
-    script(&block, "commit => error 40003").await;
-    script(&client, "select sum(n) from archive => 30\nselect sum(n) from t => 30").await;
-}
-
-#[tokio::test]
-async fn rows_cannot_move_into_a_replaced_table_by_a_delete() {
-    let client = client().await;
-    script(&client, "create table u as select 0 as id, 0 as n, 'old' as s").await;
-    for lines in [
-        "truncate u\ninsert into u select id, n, 'new' from t",
-        "truncate u\ninsert into u select g, 0, repeat('x', 500000) from generate_series(1, 8) g",
-        "drop table u\ncreate table u as select * from t",
-        "truncate u\ninsert into u values (1, 10, 'new')\nalter table u add primary key (id)",
-    ] {
-        let block = begin(&client, lines).await;
-        script(&block, "delete from t\ninsert into t values (3, 0), (4, 0)").await;
-        assert_eq!(block.answer("commit").await, "error 0A000", "{lines}");
-        script(&client, "select sum(n) from t => 30\nselect s from u => old").await;
-    }
-    for lines in [
-        "truncate u\ncreate index on u (n)\ndelete from t where id = 2",
-        // Alembic changes the key of its version row.
-        "truncate u\ninsert into u values (0, 0, '')\nupdate t set id = 5 where id = 1",
-        "truncate u\ninsert into u select id, n, 'new' from t\ntruncate t",
-    ] {
-        script(&begin(&client, lines).await, "commit").await;
-    }
-    script(&client, "select * from u => 5|10|new\nselect count(*) from t => 0").await;
+    script(&block, "commit => error 40001").await;
+    script(&client, "select * from archive => error 42P01\ncreate table u as select 0 as n").await;
+    begin(&client, "truncate u\ninsert into u select n from t\ndelete from t\ncommit").await;
+    script(&client, "select sum(n) from u => 30\nselect count(*) from t => 0").await;
 }
 
 /// Two such transactions could both commit, each having replaced a table that the other had read.
@@ -292,24 +209,12 @@ async fn rows_cannot_move_into_a_replaced_table_by_a_delete() {
 async fn a_table_is_not_replaced_where_a_validation_would_not_hold() {
     let client = client().await;
     script(&client, "create table u as select 1 as n, 2 as m").await;
-    for replacement in [
-        "truncate u",
-        "drop table u",
-        "truncate t\ninsert into t values (1, 11)",
-        "alter table u drop m",
-    ] {
-        for (isolation, access) in [
-            (Isolation::Serializable, "select n from t where id = 1"),
-            (Isolation::RepeatableRead, "select n from t where id = 9"),
-            (Isolation::Serializable, "update t set n = 0 where id = 2"),
-        ] {
-            let block = client.begin(isolation);
-            script(&block, &format!("{access}\n{replacement}")).await;
-            assert_eq!(block.answer("commit").await, "error 0A000", "{access}; {replacement}");
+    for replacement in ["truncate u", "drop table u", "alter table u alter m type text"] {
+        for access in ["select n from t where id = 1", "update t set n = 0 where id = 2"] {
+            let block = client.begin(Isolation::Serializable);
+            script(&block, &format!("{access}\n{replacement}\ncommit => error 0A000")).await;
         }
     }
-    let lines = "insert into t values (3, 30)\ntruncate u\ncommit => error 0A000";
-    script(&client.begin(Isolation::Serializable), lines).await;
     script(&client, "select sum(n) from t => 30\nselect * from u => 1|2").await;
 }
 

@@ -1,6 +1,7 @@
 //! Statements on real nodes.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
+mod abandoned;
 mod answers;
 mod blocks;
 mod bounds;
@@ -15,6 +16,7 @@ mod joins;
 mod large;
 mod locking_queries;
 mod locks;
+mod migrations;
 mod overlay;
 mod own;
 mod reader;

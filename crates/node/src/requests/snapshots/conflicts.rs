@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use breccia_lookup::{Matcher, Request, Selection};
 use breccia_router::LocalError;
+use breccia_schema::committed_revision;
 use breccia_shard::schema_rules::revision_in;
 use breccia_shard::transactions::spills::{Spill, Spills};
 use breccia_store::{HeldSnapshot, Pending, StoreError, Transaction, key, row};
@@ -139,7 +140,8 @@ impl Pin {
         let engine = self.shard.data.engine();
         for Selection { shape, .. } in selections {
             // A filter would not find the members of rows in the form of another schema.
-            if revision_in(engine.as_ref(), shape.owner)? != shape.revision {
+            if revision_in(engine.as_ref(), shape.owner)?.map(committed_revision) != shape.revision
+            {
                 return Ok(true);
             }
         }

@@ -44,7 +44,13 @@ fn release(table: &mut RowLockTable, id: u64, numbers: Option<&[u64]>) {
 
 fn blocks(table: &RowLockTable, key: &'static str) -> bool {
     let mode = LockMode::Exclusive;
-    table.blocks(&Claim::Row { table: TABLE.id, key: key.into(), slot: None, mode })
+    table.blocks(&Claim::Row {
+        table: TABLE.id,
+        key: key.into(),
+        slot: None,
+        mode,
+        passes_freeze: false,
+    })
 }
 
 #[test]

@@ -14,8 +14,9 @@ use breccia_replication::raft::Leadership;
 use breccia_shard::passes;
 use breccia_shard::transactions::{Attempt, Claim, LockMode, LockTable};
 use breccia_store::Lookup;
+use breccia_types::Command;
 use breccia_types::limits::SHARD_LOCKS_MAX;
-use breccia_types::{Command, TableId};
+use breccia_types::lock::TableMode;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 
@@ -89,7 +90,7 @@ impl LocalShard {
             let _ = timeout(POLL, wait.notified()).await;
         };
         let wants = call.wants.iter().zip(&granted.wants).filter(|(_, is_granted)| **is_granted);
-        let claims = Vec::from_iter(wants.filter_map(|(want, _)| claim_of(call.table.id, want)));
+        let claims = Vec::from_iter(wants.filter_map(|(want, _)| claim_of(call, want)));
         if !claims.is_empty() {
             self.await_earlier_writes(claims).await?;
         }
@@ -313,12 +314,15 @@ impl AppliedLocks for Gate<'_> {
     }
 }
 
-fn claim_of(table: TableId, want: &Want) -> Option<Claim> {
+fn claim_of(call: &LockCall, want: &Want) -> Option<Claim> {
+    let table = call.table.id;
     let slot = Some(want.slot);
     let mode = LockMode::Exclusive;
+    // The holder of this lock has waited for all earlier writes, and may have frozen the table.
+    let passes_freeze = call.held.contains(TableMode::AccessExclusive);
     match want.target.key().cloned() {
-        Some(key) => Some(Claim::Row { table, key, slot, mode }),
-        None if want.target.is_everywhere() => {
+        Some(key) => Some(Claim::Row { table, key, slot, mode, passes_freeze }),
+        None if want.target.is_everywhere() && !passes_freeze => {
             Some(Claim::Range { table, from: Bytes::new(), to: None })
         }
         None => None,

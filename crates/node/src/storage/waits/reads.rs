@@ -14,7 +14,7 @@ use crate::storage::local::LocalShard;
 
 /// The claim of a read of one row.
 pub(crate) fn read_claim(table: TableId, key: &Bytes) -> Claim {
-    Claim::Row { table, key: key.clone(), slot: None, mode: LockMode::Read }
+    Claim::Row { table, key: key.clone(), slot: None, mode: LockMode::Read, passes_freeze: false }
 }
 
 impl LocalShard {

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use breccia_lookup::Skipper;
+use breccia_meta::rules::typed::migrations::Migrator;
 use breccia_ring::slot_of;
 use breccia_router::{Consistency, ShardRead};
 use breccia_shard::transactions::PlacedStep;
@@ -305,6 +306,15 @@ impl RowLocks {
                 return Ok(());
             }
         }
+    }
+}
+
+impl RowLocks {
+    /// Identifies the transaction as the owner of drafts, which last until it releases its locks.
+    #[must_use]
+    pub fn migrator(&self, process_id: i32) -> Migrator {
+        self.0.list(process_id);
+        Migrator { node: self.0.owner.node, id: self.0.owner.id }
     }
 }
 

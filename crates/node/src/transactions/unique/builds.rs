@@ -3,18 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_ring::slot_of;
 use breccia_shard::passes::PageClaims;
 use breccia_shard::transactions::{Identity, PlacedStep};
 use breccia_shard::typed::{Checked, RowCodec};
-use breccia_shard::unique::{Claim, Purpose, UniqueTables, append_claims};
+use breccia_shard::unique::{Claim, ENTRIES, EntryId, Purpose, UniqueTables, append_claims};
 use breccia_transactions::{Spilled, Transaction, commit};
-use breccia_types::RequestError;
+use breccia_types::edit::UniqueValue;
+use breccia_types::kv::{Expiry, KvWrite};
+use breccia_types::transaction::Step;
+use breccia_types::{RequestError, TableId};
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::BUSY;
 use super::reads::Reads;
-use crate::transactions::NodeCluster;
 use crate::transactions::sender::{Sender, Sending};
+use crate::transactions::{NodeCluster, Transactions};
 
 /// How long the reads or the commit of background work may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,7 +55,31 @@ pub(crate) async fn claim_page(
     Ok(Ok(()))
 }
 
-pub(super) async fn commit_steps(
+#[doc(hidden)]
+impl<'a> Transactions<'a> {
+    /// Points the entries of some values to the rows with these keys. The values must belong to
+    /// constraints that exist only in the caller's draft, and no other row may have them.
+    ///
+    /// # Errors
+    /// Any error of a write.
+    pub fn store_entries(
+        self,
+        table: TableId,
+        claims: Vec<(UniqueValue, Bytes)>,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        let put = |(index, (value, row)): (u32, (UniqueValue, Bytes))| {
+            let key = EntryId { table, value }.key();
+            let slot = slot_of(ENTRIES.partition, &key);
+            let expiry = Expiry::Never;
+            let write =
+                KvWrite::Put { table: ENTRIES.table, key, value: row, expiry, version: None };
+            PlacedStep { index, slot, step: Step::Write(write) }
+        };
+        Box::pin(commit_steps(&self.handle.cluster, (0..).zip(claims).map(put).collect()))
+    }
+}
+
+pub(in crate::transactions) async fn commit_steps(
     cluster: &NodeCluster,
     steps: Vec<PlacedStep>,
 ) -> Result<(), RequestError> {

@@ -27,7 +27,8 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::builds::claim_page;
-use self::reads::Reads;
+pub(super) use self::builds::commit_steps;
+pub(super) use self::reads::Reads;
 pub(crate) use self::upkeep::Upkeep;
 pub(crate) use self::writes::Guarded;
 use super::{Coordinators, Sender, Transactions};
@@ -98,7 +99,10 @@ impl Coordinators {
 
     fn forecasts(&self, steps: &[PlacedStep]) -> BTreeMap<TableId, Forecast> {
         let state = self.cluster.view.present();
-        state.as_ref().map(|state| Forecast::all(&state.typed, steps)).unwrap_or_default()
+        state
+            .as_ref()
+            .map(|state| Forecast::all(|id| state.enforced_rule(id), steps))
+            .unwrap_or_default()
     }
 
     /// Plans and commits until no guard of a claim fails, which leaves the request id unused.
@@ -246,8 +250,12 @@ impl<'a> Transactions<'a> {
 
     fn unique_table(self, table: &Table) -> Result<UniqueTable, RequestError> {
         let state = self.handle.cluster.view.known_state()?;
-        let found = state.typed.get(&table.id).map(|rule| UniqueTable::new(table.id, rule));
-        found.ok_or(RequestError::SchemaChanged { id: table.id })
+        // Only the transaction that has drafted a table can hold locks on it.
+        let is_holder = matches!(self.sender, Sender::Holder { .. });
+        let rule =
+            if is_holder { state.enforced_rule(table.id) } else { state.typed.get(&table.id) };
+        rule.map(|rule| UniqueTable::new(table.id, rule))
+            .ok_or(RequestError::SchemaChanged { id: table.id })
     }
 }
 

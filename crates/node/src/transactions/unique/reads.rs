@@ -34,13 +34,13 @@ type OnRow<'a> = dyn FnMut(usize, Row) -> Result<(), RequestError> + Send + 'a;
 
 /// Linearizable reads, whose errors never suggest that a write has an unknown outcome.
 #[derive(Clone, Copy)]
-pub(super) struct Reads<'c> {
-    pub(super) cluster: &'c NodeCluster,
-    pub(super) deadline: Instant,
+pub(in crate::transactions) struct Reads<'c> {
+    pub(in crate::transactions) cluster: &'c NodeCluster,
+    pub(in crate::transactions) deadline: Instant,
     /// Grows with the collected rows. Background work reads a bounded page, and needs none.
-    pub(super) memory: Option<&'c Reservation>,
+    pub(in crate::transactions) memory: Option<&'c Reservation>,
     /// The spills of the reading transaction.
-    pub(super) spills: &'c [SpillRef],
+    pub(in crate::transactions) spills: &'c [SpillRef],
 }
 
 /// The keys of one request.
@@ -58,7 +58,7 @@ impl Reads<'_> {
         self.values(ENTRIES, &keys).await
     }
 
-    pub(super) async fn values(
+    pub(in crate::transactions) async fn values(
         self,
         location: Location,
         keys: &[Bytes],

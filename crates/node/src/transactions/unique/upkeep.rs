@@ -175,6 +175,8 @@ impl Upkeep {
         let id = sample.first.table;
         match state.typed.get(&id).map(|rule| UniqueTable::new(id, rule)) {
             Some(_) if state.rules.wanted.retired.contains(&id) => return Ok(0),
+            // The entries may name rows that only the draft's transaction sees.
+            Some(_) if state.rules.wanted.drafts.contains_key(&id) => return Ok(0),
             Some(table) if table.enforces(sample.first.value) => {
                 return self.delete_stale(&table, &sample.entries).await;
             }

@@ -153,9 +153,8 @@ impl Connection<'_> {
             TransactionCommand::RollBackTo(name) => {
                 let checkpoint =
                     self.explicit_block("ROLLBACK TO SAVEPOINT")?.roll_back_to(name)?;
-                let warnings = self.client.database.roll_back_to(checkpoint.mark)?;
+                self.client.database.roll_back_to(checkpoint.mark)?;
                 self.restore(checkpoint);
-                warnings.iter().try_for_each(|warning| self.warn(warning))?;
                 Ok("ROLLBACK")
             }
         }
@@ -182,7 +181,7 @@ impl Connection<'_> {
             self.commit().await?;
             "COMMIT"
         } else {
-            self.roll_back()?;
+            self.roll_back();
             "ROLLBACK"
         };
         if chains {
@@ -205,7 +204,8 @@ impl Connection<'_> {
         let Some(transaction) =
             self.transaction.as_mut().filter(|transaction| transaction.is_explicit())
         else {
-            return self.roll_back();
+            self.roll_back();
+            return Ok(());
         };
         transaction.block = Block::Failed;
         let checkpoint = transaction.latest();
@@ -247,14 +247,12 @@ impl Connection<'_> {
         self.apply_settings();
     }
 
-    pub(super) fn roll_back(&mut self) -> Result<()> {
-        let Some(transaction) = self.transaction.take() else { return Ok(()) };
+    pub(super) fn roll_back(&mut self) {
+        let Some(transaction) = self.transaction.take() else { return };
         self.restore(transaction.start);
-        if !transaction.is_buffered {
-            return Ok(());
+        if transaction.is_buffered {
+            self.client.database.roll_back();
         }
-        let warnings = self.client.database.roll_back();
-        warnings.iter().try_for_each(|warning| self.warn(warning))
     }
 
     /// Releases the advisory locks that were taken for the connection.

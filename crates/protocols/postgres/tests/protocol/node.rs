@@ -256,15 +256,14 @@ impl Database for MockNode {
         self.state().buffered.unwrap_or(0)
     }
 
-    fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {
+    fn roll_back_to(&self, mark: u64) -> Result<()> {
         let mut state = self.state();
         state.buffered = state.buffered.and(Some(mark));
-        Ok(Vec::new())
+        Ok(())
     }
 
-    fn roll_back(&self) -> Vec<Error> {
+    fn roll_back(&self) {
         self.state().buffered = None;
-        Vec::new()
     }
 
     fn commit<'a>(&'a self, request: WriteRequest<'a>) -> BoxFuture<'a, Result<()>> {

@@ -389,13 +389,6 @@ impl Database for NodeDatabase {
         })
     }
 
-    fn definition_error(&self, cause: Error) -> Error {
-        match self.transaction() {
-            Some(transaction) => transaction.definition_error(cause),
-            None => cause,
-        }
-    }
-
     fn mark(&self) -> u64 {
         self.transaction().map_or(0, |it| it.savepoint())
     }
@@ -406,16 +399,15 @@ impl Database for NodeDatabase {
         }
     }
 
-    fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {
+    fn roll_back_to(&self, mark: u64) -> Result<()> {
         self.release_rows(mark);
-        self.transaction().map_or(Ok(Vec::new()), |it| it.roll_back_to(mark))
+        self.transaction().map_or(Ok(()), |it| it.roll_back_to(mark))
     }
 
-    fn roll_back(&self) -> Vec<Error> {
-        let Some(transaction) = self.transaction.lock().take() else { return Vec::new() };
+    fn roll_back(&self) {
+        let Some(transaction) = self.transaction.lock().take() else { return };
         transaction.release_all();
         self.releases.lock().append(&mut transaction.take_releases());
-        transaction.roll_back_to(0).unwrap_or_else(|error| vec![error])
     }
 
     fn commit<'a>(&'a self, request: WriteRequest<'a>) -> BoxFuture<'a, Result<()>> {

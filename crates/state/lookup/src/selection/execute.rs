@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use breccia_shard::applied::read_applied;
 use breccia_shard::reduce::ReduceError;
-use breccia_shard::schema_rules::{revision_in, schema_in};
+use breccia_shard::schema_rules::revision_in;
 use breccia_store::{Reader, RowIter, RowRef, ScanRange, TableReader};
 use breccia_types::kv::{Direction, Row};
 use breccia_types::reduce::KeyRange;
@@ -136,19 +136,17 @@ impl<'r> Execution<'r> {
 
     /// Checks the schema in each shard of a selection. Returns `None` if there is no such shard.
     fn decoder(&self, selection: &Selection) -> Result<Option<Decoder>, Refusal> {
-        let Shape { table, owner, revision, is_rewritten, fields, .. } = &*selection.shape;
-        let mut checked = None;
+        let Shape { table, owner, revision, rewritten, fields, .. } = &*selection.shape;
+        let mut is_concerned = false;
         for Snapshot { shard, state, .. } in self.snapshots {
             if selection.search.shards().any(|named| named == *shard) {
                 if revision_in(*state, *owner)? != *revision {
                     return Err(Refusal::Unsupported);
                 }
-                checked = Some(state);
+                is_concerned = true;
             }
         }
-        let Some(state) = checked else { return Ok(None) };
-        let rewritten = if *is_rewritten { schema_in(*state, *owner)? } else { None };
-        Ok(Some(Decoder::new(table.id, Arc::clone(fields), rewritten)))
+        Ok(is_concerned.then(|| Decoder::new(table.id, Arc::clone(fields), rewritten.clone())))
     }
 
     /// Reads ranges in the order of their keys, until enough rows have passed the filter.

@@ -36,7 +36,7 @@ impl<'s> Matcher<'s> {
     #[must_use]
     pub fn can_test(&self) -> bool {
         let shape = &self.selection.shape;
-        shape.table.kind == RowKind::Plain && !shape.is_rewritten
+        shape.table.kind == RowKind::Plain && shape.rewritten.is_none()
     }
 
     /// Whether a row passes the filter, or cannot be tested.

@@ -22,7 +22,7 @@
 
 use std::sync::Arc;
 
-use breccia_schema::{put_values, take_values};
+use breccia_schema::{Schema, put_values, take_values};
 use breccia_types::kv::Direction;
 use breccia_types::lock::RowMode;
 use breccia_types::reduce::KeyRange;
@@ -221,7 +221,10 @@ fn put_shape(to: &mut Writer<'_>, shape: &Shape) {
     shape.table.put(to);
     to.put_varint(shape.owner.get().into());
     to.put_option(shape.revision, Writer::put_varint);
-    to.put_bool(shape.is_rewritten);
+    to.put_option(shape.rewritten.as_deref(), |to, schema| {
+        // Serialization fails only for map keys that are neither strings nor numbers.
+        to.put_bytes(&serde_json::to_vec(schema).unwrap_or_default());
+    });
     to.put_many(&shape.fields, |to, field| field.put(to));
     to.put_many(&shape.order, |to, key| {
         to.put_count(key.field);
@@ -230,12 +233,17 @@ fn put_shape(to: &mut Writer<'_>, shape: &Shape) {
     });
 }
 
+fn take_schema(from: &mut Reader) -> Result<Arc<Schema>, DecodeError> {
+    let json = from.take_bytes()?;
+    serde_json::from_slice(&json).map(Arc::new).map_err(|_| from.unknown("schema", 0))
+}
+
 fn take_shape(from: &mut Reader) -> Result<Shape, DecodeError> {
     Ok(Shape {
         table: TableView::take(from)?,
         owner: TableId::new(from.take_number()?),
         revision: from.take_option(Reader::take_varint)?,
-        is_rewritten: from.take_bool()?,
+        rewritten: from.take_option(take_schema)?,
         fields: from.take_many(1, Field::take)?.into(),
         order: from.take_many(1, |from| {
             Ok(FieldOrder {

@@ -15,6 +15,23 @@ use crate::records::Records;
 use crate::{MetaError, MetaRefusal, MetaReply, refused};
 use breccia_shard::rules::IndexRule;
 
+/// An index as the catalog of a SQL transaction lists it.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ListedIndex {
+    /// The id, which is provisional until the index is committed.
+    pub id: IndexId,
+    /// The name.
+    pub name: String,
+    /// The names of the columns.
+    pub columns: Vec<String>,
+}
+
+impl From<&Index> for ListedIndex {
+    fn from(index: &Index) -> Self {
+        Self { id: index.id, name: index.name.clone(), columns: index.column_names() }
+    }
+}
+
 /// Gives a new id to each index whose columns now have other types, so that the shards delete its
 /// entries, and build it again unless it is disabled.
 pub(crate) fn on_columns_changed(
@@ -42,6 +59,13 @@ impl RulesRecord {
     #[must_use]
     pub fn indexes(&self, table: TableId) -> &[Index] {
         self.wanted.indexes.get(&table).map(|rule| rule.indexes.as_slice()).unwrap_or_default()
+    }
+
+    /// Returns the indexes of a table, apart from the implied ones.
+    #[must_use]
+    pub fn listed_indexes(&self, table: TableId) -> Vec<ListedIndex> {
+        let declared = self.indexes(table).iter().filter(|index| !index.is_implied());
+        declared.map(ListedIndex::from).collect()
     }
 
     /// Replaces the indexes of a table, and returns whether they differ.
@@ -136,6 +160,49 @@ impl Changing<'_, '_, '_> {
             self.imply_again(copy)?;
         }
         Ok(MetaReply::Table { table })
+    }
+
+    /// Gives a table and its staged copy exactly these indexes, besides the implied ones. An index
+    /// keeps its entries if one of them has its columns.
+    pub(super) fn list_indexes(
+        &mut self,
+        table: &Table,
+        listed: &[ListedIndex],
+    ) -> Result<(), MetaError> {
+        let mut indexes = self.rules.indexes(table.id).to_vec();
+        indexes.retain_mut(|index| {
+            let Some(kept) = listed.iter().find(|it| it.columns == index.column_names()) else {
+                return index.is_implied();
+            };
+            index.name.clone_from(&kept.name);
+            true
+        });
+        self.rules.set_indexes(table, indexes, self.now);
+        listed.iter().try_for_each(|it| self.add_index(table, &it.name, &it.columns))?;
+        if let Some(rule) = self.records.schema_rule(table.id)? {
+            self.follow_schema(table, None, &rule.schema)?;
+        }
+        self.imply_again(table)?;
+        let staged = self.records.table(&staged_name(&table.name))?;
+        staged.map_or(Ok(()), |staged| self.match_indexes(table, &staged))
+    }
+
+    /// Has the indexes on renamed columns built again. Rows that were stored under a draft have
+    /// entries for the old names, which they lack.
+    pub(super) fn restart_renamed_indexes(
+        &mut self,
+        table: &Table,
+        old: Option<&Schema>,
+        new: &Schema,
+    ) -> Result<(), MetaError> {
+        let mut indexes = self.rules.indexes(table.id).to_vec();
+        for index in &mut indexes {
+            if renamed_columns(index, old, Some(new)) != Some(index.column_names()) {
+                index.id = next_id(self.records)?;
+            }
+        }
+        self.rules.set_indexes(table, indexes, self.now);
+        Ok(())
     }
 
     /// Gives a staged copy all indexes of the live table. A load may declare their columns later.
@@ -271,7 +338,10 @@ fn follow_rewrites(indexed: &mut IndexColumn, schema: &Schema) {
                 indexed.column_type = ColumnType::Json;
             }
             Rewrite::Rename { column, from } if id == Some(*column) => {
-                indexed.former_name = Some(from.clone());
+                // An entry can follow only one former name.
+                if indexed.former_name.replace(from.clone()).is_some() {
+                    indexed.column_type = ColumnType::Json;
+                }
             }
             _ => {}
         }

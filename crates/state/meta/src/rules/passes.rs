@@ -200,7 +200,6 @@ fn start_edit(
     start(records, origin, Some(definition), now)
 }
 
-/// Records a new pass. A schema change that needs no phase has ended already.
 fn start(
     records: &mut Records<'_, '_>,
     origin: PassOrigin,
@@ -208,18 +207,7 @@ fn start(
     now: Timestamp,
 ) -> Result<MetaReply, MetaError> {
     let mut rules = records.rules()?.unwrap_or_default();
-    rules.forget_passes(now);
-    let phase = definition.as_ref().map_or(PhaseId(0), |it| rules.start_phase(it, now));
-    let done = PassResult { end: PassEnd::Done, rows_read: 0, rows_changed: 0 };
-    rules.passes.push(PassRecord {
-        origin,
-        started_at: now,
-        changed_at: now,
-        phase,
-        kind: definition.as_ref().map_or(PassKind::Check, Definition::kind),
-        stop: None,
-        result: definition.is_none().then_some(done),
-    });
+    rules.start_pass(origin, definition.as_ref(), now);
     records.put_rules(&rules);
     Ok(MetaReply::Done)
 }
@@ -346,6 +334,8 @@ impl RulesRecord {
     pub fn obstacle_to_pass(&self, table: TableId, now: Timestamp) -> Option<String> {
         if let Some(other) = self.running_passes().find(|pass| pass.origin.table == table) {
             Some(format!("it is in use by pass {} ({})", other.origin.id, other.kind.name()))
+        } else if self.migrations.drafts.contains_key(&table) {
+            Some("an open transaction is altering it".to_owned())
         } else if self.running_passes().count() >= RUNNING_MAX {
             Some(format!("the cluster is already running {RUNNING_MAX} passes"))
         } else if self.passes.iter().filter(|pass| pass.is_remembered(now)).count() >= RECORDS_MAX {
@@ -362,6 +352,33 @@ impl RulesRecord {
         for id in edits.map(|pass| pass.origin.id).collect::<Vec<_>>() {
             self.stop_pass(id, PassEnd::Interrupted, now);
         }
+    }
+
+    /// Starts to rewrite the rows of a table whose schema has this revision.
+    pub(super) fn start_rewrite(
+        &mut self,
+        origin: PassOrigin,
+        table: &Table,
+        revision: u64,
+        now: Timestamp,
+    ) {
+        self.start_pass(origin, Some(&Definition::new(table, Some(revision), Work::Rewrite)), now);
+    }
+
+    /// Records a new pass. A schema change that needs no phase has ended already.
+    fn start_pass(&mut self, origin: PassOrigin, definition: Option<&Definition>, now: Timestamp) {
+        self.forget_passes(now);
+        let phase = definition.map_or(PhaseId(0), |it| self.start_phase(it, now));
+        let done = PassResult { end: PassEnd::Done, rows_read: 0, rows_changed: 0 };
+        self.passes.push(PassRecord {
+            origin,
+            started_at: now,
+            changed_at: now,
+            phase,
+            kind: definition.map_or(PassKind::Check, Definition::kind),
+            stop: None,
+            result: definition.is_none().then_some(done),
+        });
     }
 
     fn stop_pass(&mut self, id: PassId, end: PassEnd, now: Timestamp) {

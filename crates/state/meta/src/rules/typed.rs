@@ -6,6 +6,7 @@
 mod copies;
 pub mod history;
 pub mod identities;
+pub mod migrations;
 mod schemas;
 mod successors;
 
@@ -22,6 +23,7 @@ use self::copies::PrivateRecord;
 pub(crate) use self::copies::table_or_copy;
 pub use self::copies::{BlockChange, COPY_LEASE, CopySource, Switch, is_private, private_name};
 use self::identities::{Counter, CounterChange};
+use self::migrations::MigrationStep;
 pub(crate) use self::schemas::{keep_columns, set_schema};
 pub use self::schemas::{mirrored, renamed_columns};
 pub(crate) use self::successors::FormerCounters;
@@ -92,8 +94,10 @@ pub enum TypedChange {
     },
     /// Drops a private copy.
     Discard(TableId),
-    /// Stages, keeps or publishes the tables of a transaction block.
+    /// Stages or keeps the private copies of a transaction block.
     Block(BlockChange),
+    /// Drafts or publishes the definitions of a transaction block.
+    Migrate(MigrationStep),
     /// Changes the counter of an identity column.
     Count {
         /// The table's name, for the audit log.
@@ -174,6 +178,12 @@ impl TypedRecord {
         self.unclaimed.contains_key(&table)
     }
 
+    /// Whether a table's rows may not fit its schema, since a restore or a recovery.
+    #[must_use]
+    pub fn is_unverified(&self, table: TableId) -> bool {
+        self.unverified.contains(&table)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -196,6 +206,7 @@ impl Changing<'_, '_, '_> {
             TypedChange::Publish { copy, .. } => self.publish_private(copy),
             TypedChange::Discard(copy) => self.discard(copy).map(|()| MetaReply::Done),
             TypedChange::Block(change) => self.change_block(change),
+            TypedChange::Migrate(step) => self.migrate(step),
             TypedChange::Count { table, column, step, .. } => self.count(table, column, step),
         }
     }
@@ -343,6 +354,7 @@ impl RulesRecord {
         self.typed.restored.remove(&table);
         self.typed.unverified.remove(&table);
         self.end_private(table, now);
+        self.end_draft(table, now);
         self.keep_counters(records, table)?;
         self.remove_schema(records, table).map(drop)
     }

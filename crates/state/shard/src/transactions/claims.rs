@@ -1,5 +1,6 @@
 //! The rows that a command needs, which it must not access while a transaction has locked them.
 
+use breccia_schema::is_draft;
 use breccia_types::kv::KvWrite;
 use breccia_types::transaction::Step;
 use breccia_types::{Slot, TableId};
@@ -31,6 +32,8 @@ pub enum Claim {
         slot: Option<Slot>,
         /// How the row is used.
         mode: LockMode,
+        /// Whether the claim belongs to the transaction that has frozen the table for its draft.
+        passes_freeze: bool,
     },
     /// The rows with `from <= key < to`, exclusively.
     Range {
@@ -84,6 +87,7 @@ impl PlacedStep {
             key: self.step.key()?.clone(),
             slot: Some(self.slot),
             mode: LockMode::of_step(&self.step),
+            passes_freeze: matches!(&self.step, Step::Edit(edit) if edit.action.revision.is_some_and(is_draft)),
         })
     }
 }
@@ -103,5 +107,5 @@ fn claim_of_single(write: &KvWrite) -> Option<Claim> {
         return Some(Claim::Range { table, from: from.clone(), to: to.clone() });
     }
     let mode = LockMode::of_write(write);
-    Some(Claim::Row { table, key: write.key()?.clone(), slot: None, mode })
+    Some(Claim::Row { table, key: write.key()?.clone(), slot: None, mode, passes_freeze: false })
 }

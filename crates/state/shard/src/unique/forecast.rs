@@ -37,8 +37,8 @@ pub struct Forecast {
 impl Forecast {
     /// Returns a forecast for each table in which the steps may set a unique column.
     #[must_use]
-    pub fn all(
-        typed: &BTreeMap<TableId, SchemaRule>,
+    pub fn all<'r>(
+        rule_of: impl Fn(TableId) -> Option<&'r SchemaRule>,
         steps: &[PlacedStep],
     ) -> BTreeMap<TableId, Self> {
         let mut all: BTreeMap<TableId, Self> = BTreeMap::new();
@@ -47,7 +47,7 @@ impl Forecast {
         let mut action_sets = false;
         for PlacedStep { step, .. } in steps {
             let Some((table, key)) = step.table().zip(step.key()) else { continue };
-            let rule = typed.get(&table.id).filter(|rule| rule.schema.has_uniques());
+            let rule = rule_of(table.id).filter(|rule| rule.schema.has_uniques());
             let Some(rule) = rule else { continue };
             let sets = if let Step::Edit(edit) = step {
                 let is_other_table = last_table.replace(table) != Some(table);

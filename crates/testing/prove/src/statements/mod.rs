@@ -7,6 +7,7 @@ mod jobs;
 mod journal;
 mod large;
 mod lists;
+mod migrations;
 mod postgres;
 mod session;
 mod shared;
@@ -27,6 +28,7 @@ use self::columns::Columns;
 use self::jobs::Jobs;
 use self::large::Large;
 use self::lists::{COMMITS_MIN, LEVELS, Level};
+use self::migrations::Migrations;
 use self::shared::{Check, Shared};
 use self::transfers::Transfers;
 use self::writers::WRITERS;
@@ -46,6 +48,7 @@ pub(crate) struct Statements {
     transfers: Arc<Transfers>,
     jobs: Arc<Jobs>,
     large: Arc<Large>,
+    migrations: Arc<Migrations>,
     running: JoinSet<()>,
 }
 
@@ -59,6 +62,7 @@ impl Statements {
         let transfers = Arc::new(Transfers::create(Arc::clone(&shared)).await?);
         let jobs = Arc::new(Jobs::create(Arc::clone(&shared)).await?);
         let large = Arc::new(Large::create(Arc::clone(&shared)).await?);
+        let migrations = Arc::new(Migrations::create(Arc::clone(&shared)).await?);
         let handles = unique::Handles::create(Arc::clone(&shared)).await?;
         for level in LEVELS {
             level.create_table(&shared).await?;
@@ -66,7 +70,8 @@ impl Statements {
         let mut seeds = StdRng::seed_from_u64(config.workload.seed ^ 50);
         let mut random = || StdRng::seed_from_u64(seeds.random());
         let running = JoinSet::new();
-        let mut started = Self { shared, columns, bulk, transfers, jobs, large, running };
+        let mut started =
+            Self { shared, columns, bulk, transfers, jobs, large, migrations, running };
         for (number, writer) in (0..).zip(WRITERS) {
             started.spawn(writer.run(number, Arc::clone(&started.columns), random()));
         }
@@ -88,6 +93,9 @@ impl Statements {
         }
         started.spawn(Arc::clone(&started.large).run(random()));
         started.spawn(Arc::clone(&started.large).run_audits(random()));
+        started.spawn(Arc::clone(&started.migrations).run(random()));
+        started.spawn(Arc::clone(&started.migrations).run_writes(random()));
+        started.spawn(Arc::clone(&started.migrations).run_audits(random()));
         Ok(started)
     }
 
@@ -136,6 +144,7 @@ impl Statements {
         self.transfers.audit().await?;
         self.jobs.audit().await?;
         self.large.audit().await?;
+        self.migrations.audit().await?;
         self.bulk.audit_group().await
     }
 
@@ -170,6 +179,7 @@ fn recurring() -> impl Iterator<Item = Check> {
         .chain(transfers::RECURRING)
         .chain([jobs::WORKED])
         .chain(large::RECURRING)
+        .chain(migrations::RECURRING)
         .chain(unique::RECURRING)
         .chain(LEVELS.into_iter().flat_map(Level::recurring))
 }
@@ -184,6 +194,7 @@ fn required() -> impl Iterator<Item = Check> {
         .chain(transfers::RECURRING)
         .chain([jobs::WORKED])
         .chain(large::RECURRING)
+        .chain(migrations::RECURRING)
         .chain(transfers::OCCASIONAL)
         .chain(unique::RECURRING)
         .chain(unique::OCCASIONAL)

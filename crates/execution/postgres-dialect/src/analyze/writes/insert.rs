@@ -186,10 +186,9 @@ impl<'a> Analyzer<'a> {
 }
 
 fn listed_columns(to: &Destination, syntax: &syntax::Insert) -> Result<Vec<usize>> {
-    to.table.check_insertable()?;
     let assignable = to.assignable()?;
     if syntax.columns.is_empty() {
-        return Ok((0..assignable).filter(|it| !to.table.is_dropped(*it)).collect());
+        return Ok((0..assignable).collect());
     }
     let mut columns = Vec::new();
     for name in &syntax.columns {

@@ -74,6 +74,9 @@ impl Draft<'_, '_> {
     pub(super) fn drop_column(&mut self, name: &str) -> Result<()> {
         let id = self.column(name)?.id;
         self.take_checks(id);
+        if self.schema.key.columns().contains(&id) {
+            self.schema.key = breccia_schema::Key::Generated;
+        }
         self.schema.uniques.retain(|unique| !unique.columns.contains(&id));
         self.schema.columns.retain(|column| column.id != id);
         self.alterations.push(Alteration::DropColumn { name: name.to_owned() });

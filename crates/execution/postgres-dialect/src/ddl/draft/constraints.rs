@@ -133,8 +133,13 @@ impl Draft<'_, '_> {
     }
 
     pub(super) fn drop_constraint(&mut self, name: &str) -> Result<()> {
-        if self.schema.key.name() == Some(name) || self.is_implied_key(name) {
-            return Err(Error::unsupported("dropping a primary key"));
+        if self.is_implied_key(name) {
+            return Err(Error::unsupported("dropping the primary key _key"));
+        }
+        if self.schema.key.name() == Some(name) {
+            self.schema.key = Key::Generated;
+            self.alterations.push(Alteration::DropConstraint { name: name.to_owned() });
+            return Ok(());
         }
         if self.has_unique(name) {
             self.schema.uniques.retain(|unique| unique.name != name);

@@ -22,7 +22,7 @@ impl AppliedLocks for Parts {
 }
 
 fn conflict(claim: &Claim, held: &Claim) -> bool {
-    let Claim::Row { table, key, slot, mode } = held else { panic!("parts lock only rows") };
+    let Claim::Row { table, key, slot, mode, .. } = held else { panic!("parts lock only rows") };
     match claim {
         Claim::Row { key: wanted, mode: used, .. } => wanted == key && used.conflicts_with(*mode),
         span => covers(span, *table, key, *slot),
@@ -31,7 +31,15 @@ fn conflict(claim: &Claim, held: &Claim) -> bool {
 
 fn rows(keys: &str, mode: LockMode) -> Vec<Claim> {
     let slot = Some(Slot::default());
-    keys.bytes().map(|key| Claim::Row { table: TABLE, key: vec![key].into(), slot, mode }).collect()
+    keys.bytes()
+        .map(|key| Claim::Row {
+            table: TABLE,
+            key: vec![key].into(),
+            slot,
+            mode,
+            passes_freeze: false,
+        })
+        .collect()
 }
 
 fn prepare(id: u64) -> Kind {
@@ -141,7 +149,13 @@ fn ranges_and_slots_wait_for_proposed_prepares_and_hold_back_later_ones() {
         assert!(leader.runs(1, prepare(1), rows("a", Read)));
         assert!(!leader.runs(2, Kind::Write, vec![span]));
         assert!(!leader.runs(3, prepare(3), rows("b", Read)));
-        let outside = Claim::Row { table: TABLE, key: "c".into(), slot: None, mode: Exclusive };
+        let outside = Claim::Row {
+            table: TABLE,
+            key: "c".into(),
+            slot: None,
+            mode: Exclusive,
+            passes_freeze: false,
+        };
         assert!(leader.runs(4, Kind::Write, vec![outside]));
         assert!(leader.apply(1).is_empty());
         assert_eq!(leader.finish(1), [2, 3]);

@@ -109,7 +109,9 @@ impl RulesRecord {
     pub(in crate::rules) fn update_frozen(&mut self, now: Timestamp) {
         let freezing = self.typed.private.values().filter(|record| record.has_frozen);
         let replaced = freezing.filter_map(|record| record.replaces);
-        let frozen: BTreeSet<_> = replaced.chain(self.watches.held_tables()).collect();
+        let drafted = self.migrations.drafts.keys().copied();
+        let frozen: BTreeSet<_> =
+            replaced.chain(self.watches.held_tables()).chain(drafted).collect();
         if frozen != self.wanted.frozen {
             self.wanted.frozen = frozen;
             self.revise(now);
@@ -291,6 +293,9 @@ impl Changing<'_, '_, '_> {
     }
 
     pub(super) fn discard(&mut self, copy: TableId) -> Result<(), MetaError> {
+        if self.rules.migrations.needs_copy(copy) {
+            return Ok(());
+        }
         let Some(record) = self.rules.end_private(copy, self.now) else { return Ok(()) };
         begin_drop(self.records, &private_name(&record.name, copy)).map(drop)
     }

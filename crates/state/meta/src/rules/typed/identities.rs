@@ -119,7 +119,9 @@ impl Changing<'_, '_, '_> {
         {
             return superseded;
         }
-        let Some(column) = rule.schema.columns.iter().find(|it| it.id.0 == column) else {
+        let draft = self.rules.wanted.drafts.get(&table).cloned();
+        let mut columns = [&rule].into_iter().chain(&draft).flat_map(|it| &it.schema.columns);
+        let Some(column) = columns.find(|it| it.id.0 == column && it.identity.is_some()) else {
             return superseded;
         };
         let family = self.rules.typed.family(table);

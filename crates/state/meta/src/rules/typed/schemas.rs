@@ -44,7 +44,7 @@ pub(crate) fn set_schema(
     {
         return Ok(refusal);
     }
-    let table = changing.replace_schema(table, old.as_deref(), to)?;
+    let table = changing.replace_schema(table, old.as_deref(), to, now)?;
     changing.records.put_rules(&changing.rules);
     Ok(MetaReply::Table { table })
 }
@@ -89,14 +89,15 @@ pub fn renamed_columns(
 }
 
 impl Changing<'_, '_, '_> {
-    fn replace_schema(
+    pub(super) fn replace_schema(
         &mut self,
         mut table: Table,
         old: Option<&Schema>,
         new: Option<Schema>,
+        at: Timestamp,
     ) -> Result<Table, MetaError> {
         if let Some(retention) = self.rules.retention(table.id) {
-            history::record(self.records, table.id, new.clone(), retention, self.now)?;
+            history::record(self.records, table.id, new.clone(), retention, at)?;
         }
         let Some(new) = new else {
             self.rules.remove_schema(self.records, table.id)?;

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use breccia_schema::{committed_revision, is_draft};
 use breccia_store::{Bounds, StoreError, StoredRow, Transaction, key, row};
 use breccia_types::edit::{Guard, IfPresent};
 use breccia_types::kv::{Direction, KvWrite};
@@ -116,7 +117,10 @@ impl Applier<'_, '_> {
             _ => return Err(LOST),
         };
         spill.undone.extend(undone);
-        if spill.is_undone() {
+        // The transaction's drafts can read the rows of its earlier rounds.
+        if spill.is_undone()
+            || spill.revision.map(committed_revision) == round.revision.map(committed_revision)
+        {
             spill.revision = round.revision;
         }
         if spill.revision != round.revision {
@@ -256,10 +260,14 @@ impl Applier<'_, '_> {
                 _ => return Ok(Err(LOST)),
             };
             spill.undone.extend(undone);
+            if revision.is_some_and(is_draft) && !spill.revision.is_some_and(is_draft) {
+                return Ok(Err(Reply::Conflict));
+            }
             if spill.revision != revision {
                 return Ok(Err(Reply::SchemaChanged { table }));
             }
-            if self.locks.is_frozen(table) || self.has_prepared_reader(&spill)? {
+            let is_frozen = self.locks.is_frozen(table) && !revision.is_some_and(is_draft);
+            if is_frozen || self.has_prepared_reader(&spill)? {
                 return Ok(Err(Reply::Conflict));
             }
             spills.push(spill);

@@ -1,4 +1,4 @@
-//! The private copies of a transaction block, which one command publishes along with its drops.
+//! The private copies of a transaction block, and the switches that give them their names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,9 +45,9 @@ pub enum BlockChange {
         /// The copies to drop.
         discarded: BTreeSet<TableId>,
     },
-    /// Gives the reply of [`BlockChange::Commit`], but changes nothing.
+    /// Gives the reply of [`BlockChange::Commit`], but changes nothing. Only old logs have it.
     Check(BTreeMap<String, Switch>),
-    /// Switches all of these names, or none.
+    /// Switches all of these names, or none. Only old logs have it.
     Commit(BTreeMap<String, Switch>),
 }
 
@@ -126,11 +126,14 @@ impl Changing<'_, '_, '_> {
         Ok(reply)
     }
 
-    fn index_ids(&self, table: TableId) -> Vec<IndexId> {
+    pub(in crate::rules) fn index_ids(&self, table: TableId) -> Vec<IndexId> {
         self.rules.indexes(table).iter().map(|index| index.id).collect()
     }
 
-    fn check_block(&self, switches: &BTreeMap<String, Switch>) -> Result<MetaReply, MetaError> {
+    pub(in crate::rules) fn check_block(
+        &self,
+        switches: &BTreeMap<String, Switch>,
+    ) -> Result<MetaReply, MetaError> {
         for (name, switch) in switches {
             if !self.can_switch(name, *switch)? {
                 return Ok(refused(MetaRefusal::Superseded));
@@ -156,7 +159,11 @@ impl Changing<'_, '_, '_> {
         Ok(is_current && self.records.table(&private_name(name, id))?.is_some())
     }
 
-    fn switch_name(&mut self, name: &str, copy: Option<TableId>) -> Result<(), MetaError> {
+    pub(in crate::rules) fn switch_name(
+        &mut self,
+        name: &str,
+        copy: Option<TableId>,
+    ) -> Result<(), MetaError> {
         let record = copy.and_then(|id| self.rules.typed.private.get(&id).cloned());
         if record.as_ref().is_none_or(|record| record.replaces.is_none()) {
             let creator = record.as_ref().and_then(|record| record.creator.as_deref());

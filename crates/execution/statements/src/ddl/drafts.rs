@@ -1,0 +1,199 @@
+//! Runs `alter table` inside a transaction block, which holds the table's lock.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use breccia_node::typed::{CopyPurpose, TableNames};
+use breccia_node::{Consistency, Identity};
+use breccia_postgres_dialect::ddl::SchemaChange;
+use breccia_postgres_values::Error;
+use breccia_schema::{Change, Schema, UniqueValue, error_of};
+use breccia_shard::typed::RowCodec;
+use breccia_types::kv::{Row, Scan};
+use breccia_types::{Partition, Right, Table, TableKind};
+use bytes::Bytes;
+
+use super::Failure;
+use super::alter::untruncated;
+use super::block::{Block, needs_autocommit};
+use super::stored::{PAGE_ROWS, StoredRows};
+use crate::errors::definite;
+use crate::progress::Notices;
+
+type Result<T> = std::result::Result<T, Failure>;
+
+impl Block<'_> {
+    pub(super) async fn alter(&self, view: &mut TableNames, change: SchemaChange) -> Result<()> {
+        let SchemaChange { table: described, schema, partition, truncates } = change;
+        let table = self.statements.table_to_alter(&described).await?;
+        let before = described.schema.as_ref().ok_or(Failure::Outdated)?;
+        let rekeys = matches!(schema.change, Some(Change::Rekey { .. }));
+        let adds_constraint = matches!(schema.change, Some(Change::Check { .. }));
+        let target = if rekeys || adds_constraint { schema.advanced() } else { schema };
+        let tables = self.transaction.tables();
+        self.check_identities(&table, before, &target)?;
+        // The shards would compute the entries of an index from the old names.
+        let is_indexed = !self.statements.node.catalog().indexes_of(table.id).is_empty();
+        if self.transaction.is_unused(table.id)
+            && !rekeys
+            && !(is_indexed && !target.rewrites().is_empty())
+        {
+            let draft = before.drafted_without_rows(&target, rand::random());
+            return Ok(tables.draft(view, &table, Arc::new(draft))?);
+        }
+        self.transaction.spill_before_alter(&table, self.request).await?;
+        let Some(draft) = before.drafted(&target, rand::random()).filter(|_| !rekeys) else {
+            if !rekeys {
+                self.check_convertible(&table)?;
+            }
+            let copying = self.copy(view, &table, (before, &target), partition).await;
+            return copying.map_err(|failure| untruncated(failure, truncates));
+        };
+        let draft = Arc::new(draft);
+        tables.draft(view, &table, Arc::clone(&draft))?;
+        // A rewrite cannot fail, so it must not meet a row that has never fitted the schema.
+        let is_doubtful = !target.rewrites().is_empty()
+            && self.statements.node.typed_tables().is_unverified(table.id);
+        if adds_constraint || is_doubtful {
+            self.freeze(view, &table).await?;
+            self.verify(&table, before, draft).await
+        } else if self.transaction.is_private(table.id) {
+            Ok(())
+        } else {
+            Ok(self.transaction.install(view, table.id).await?)
+        }
+    }
+
+    /// A column has one counter, which must continue if the transaction is rolled back.
+    fn check_identities(&self, table: &Table, before: &Schema, target: &Schema) -> Result<()> {
+        let Some(committed) = self.transaction.committed_schema(table.id) else { return Ok(()) };
+        let is_identity =
+            |schema: &Schema, id| schema.column_with_id(id).is_some_and(|it| it.identity.is_some());
+        let mut ids = committed.columns.iter().map(|column| column.id);
+        if ids.any(|id| {
+            is_identity(&committed, id) && !is_identity(before, id) && is_identity(target, id)
+        }) {
+            return Err(needs_autocommit("adding an identity that the transaction has dropped"));
+        }
+        Ok(())
+    }
+
+    /// Installs the draft of a table, and waits until only this transaction can change its rows.
+    async fn freeze(&self, view: &TableNames, table: &Table) -> Result<()> {
+        self.transaction.install(view, table.id).await?;
+        Ok(self.transaction.tables().await_final(table.id).await.map_err(definite)?)
+    }
+
+    /// Tests every row against a draft, and stores the entries of its new unique constraints.
+    async fn verify(&self, table: &Arc<Table>, before: &Schema, draft: Arc<Schema>) -> Result<()> {
+        // Whether the rows pass a check reveals their values.
+        self.statements.node.access().check_right_on(Right::Read, &table.name)?;
+        let known = Arc::new(Vec::from_iter(before.uniques.iter().map(|unique| unique.id)));
+        if table.options.kind == TableKind::Versioned {
+            self.verify_versions(table, &draft).await?;
+        }
+        let mut rows = self.stored_rows(table);
+        let mut notices = Notices::start();
+        let mut count = 0;
+        while let Some(page) = self.request.interruptible(rows.next_page()).await? {
+            count += page.len() as u64;
+            let mut codec = RowCodec::named(&table.name, Arc::clone(&draft));
+            let known = Arc::clone(&known);
+            let checking = self.request.compute(move |_, budget| {
+                let mut claims = Vec::new();
+                for Row { key, value, .. } in page {
+                    budget.check()?;
+                    codec.admit(&key, &value).map_err(|it| error_of(&it))?;
+                    let values = codec.unique_values(&value).into_iter();
+                    let new = values.filter(|it| !known.contains(&it.constraint));
+                    claims.extend(new.map(|value| (value, key.clone())));
+                }
+                Ok(claims)
+            });
+            self.request.interruptible(self.claim(table, &draft, checking.await?)).await?;
+            notices.report(self.request, count, "checked");
+        }
+        Ok(())
+    }
+
+    /// Tests the committed versions of all rows, which stay readable whatever the transaction writes.
+    async fn verify_versions(&self, table: &Table, draft: &Arc<Schema>) -> Result<()> {
+        let node = self.statements.node.reading(Consistency::Linearizable);
+        let mut next = Some(Scan { limit: PAGE_ROWS, ..Scan::default() });
+        while let Some(scan) = next {
+            let page = node.scan_versions(table, scan.clone()).await.map_err(definite)?;
+            next = page.cursor.map(|cursor| Scan { cursor: Some(cursor), ..scan });
+            let mut codec = RowCodec::named(&table.name, Arc::clone(draft));
+            let checking = self.request.compute(move |_, _| {
+                let mut rows =
+                    page.rows.iter().filter_map(|it| Some((&it.key, it.value.as_ref()?)));
+                rows.try_for_each(|(key, row)| {
+                    codec.admit(key, row).map(drop).map_err(|it| error_of(&it))
+                })
+            });
+            checking.await?;
+        }
+        Ok(())
+    }
+
+    async fn claim(
+        &self,
+        table: &Table,
+        draft: &Schema,
+        claims: Vec<(UniqueValue, Bytes)>,
+    ) -> std::result::Result<(), Error> {
+        let node = self.statements.node.asked_by(Identity::Internal);
+        let transactions = node.transactions().holding(&self.transaction.locks, false);
+        let values = Vec::from_iter(claims.iter().map(|(value, _)| *value));
+        let holders = transactions.holders(table, &values).await.map_err(definite)?;
+        let mut seen = HashSet::with_capacity(claims.len());
+        for ((value, key), holder) in claims.iter().zip(holders) {
+            if !seen.insert(*value) || holder.is_some_and(|other| other.key != *key) {
+                let codec = RowCodec::named(&table.name, Arc::new(draft.clone()));
+                return Err(error_of(&codec.violation(&draft.duplicate_value(*value), key)));
+            }
+        }
+        transactions.store_entries(table.id, claims).await.map_err(definite)
+    }
+
+    /// A copy would lose the old versions, and restart the feed.
+    fn check_convertible(&self, table: &Table) -> Result<()> {
+        let is_fed = self.statements.node.typed_tables().has_feed(table.id);
+        if is_fed || table.options.kind == TableKind::Versioned {
+            return Err(needs_autocommit(
+                "converting a column or reusing its name in a table with versions or a feed",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Gives the table's name to a private copy, whose rows are converted to the target.
+    async fn copy(
+        &self,
+        view: &mut TableNames,
+        table: &Arc<Table>,
+        (before, target): (&Arc<Schema>, &Schema),
+        partition: Partition,
+    ) -> Result<()> {
+        let tables = self.transaction.tables();
+        let stored = self.stored_rows(table);
+        let rows = self.statements.converted_rows(stored, (before, target), self.request)?;
+        if !self.transaction.is_private(table.id) {
+            let unchanged = Schema { change: None, ..Schema::clone(before) };
+            let draft = before.drafted(&unchanged, rand::random()).ok_or(Failure::Outdated)?;
+            tables.draft(view, table, Arc::new(draft))?;
+            self.freeze(view, table).await?;
+        }
+        let schema = before.copied(target);
+        let purpose = CopyPurpose::Rewrite(Box::new(schema.clone()), partition);
+        let copy = tables.replace(view, table, purpose).await?;
+        if self.statements.fill(&copy, &Arc::new(schema), rows, self.request).await? > 0 {
+            self.transaction.note_filled(copy.id);
+        }
+        Ok(())
+    }
+
+    fn stored_rows(&self, table: &Arc<Table>) -> StoredRows {
+        StoredRows::new(&self.transaction.with_spills(&self.statements.node), table, self.request)
+    }
+}
