@@ -71,8 +71,11 @@ impl Statements {
         let is_setval = syntax.returned_value().is_some();
         let syntax = syntax.clone();
         let types = types.to_vec();
-        let Ddl { action, notices } =
-            request.compute(move |scope, _| ddl::analyze(&syntax, &types, scope)).await?;
+        let analyzing = request.compute(move |scope, _| ddl::analyze(&syntax, &types, scope));
+        let Ddl { action, notices } = match analyzing.await {
+            Ok(analyzed) => analyzed,
+            Err(error) => return self.outwait(error, request).await.map(|()| Defined::Outdated),
+        };
         let own = self.within(request);
         let statements = own.as_deref().unwrap_or(self);
         let block =

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use breccia_meta::rules::ListedIndex;
 use breccia_meta::rules::typed::migrations::{MigrationStep, Migrator};
-use breccia_meta::{MetaRefusal, MetaReply};
+use breccia_meta::{ClusterState, MetaRefusal, MetaReply};
 use breccia_schema::{Schema, violation};
 use breccia_types::index::IndexError;
 use breccia_types::limits::TABLE_INDEXES_MAX;
@@ -22,11 +22,20 @@ use crate::base::outcome::definite;
 const FIRST_PROVISIONAL_INDEX: u32 = 60_000_000;
 
 impl TypedTables {
-    /// Waits at most `patience` until no transaction has a draft of a table, and returns whether
-    /// that is so.
-    pub async fn await_undrafted(&self, table: TableId, patience: Duration) -> bool {
-        let view = &self.meta.cluster;
-        view.wait_until(patience, |state| !state.rules.wanted.drafts.contains_key(&table)).await
+    /// Whether a transaction has frozen a table for its draft.
+    #[must_use]
+    pub fn is_drafted(&self, table: TableId) -> bool {
+        self.meta.cluster.state().is_some_and(|it| it.rules.wanted.drafts.contains_key(&table))
+    }
+
+    /// Waits at most `patience` until a table has neither a draft nor rows to rewrite, and returns
+    /// whether that is so.
+    pub async fn await_settled(&self, table: TableId, patience: Duration) -> bool {
+        let is_settled = |state: &ClusterState| {
+            !state.rules.wanted.drafts.contains_key(&table)
+                && state.schema(table).is_none_or(|schema| schema.rewrites().is_empty())
+        };
+        self.meta.cluster.wait_until(patience, is_settled).await
     }
 
     /// Whether a table's rows may not fit its schema, since a restore or a recovery.

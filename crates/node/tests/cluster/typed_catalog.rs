@@ -10,7 +10,7 @@ use breccia_schema::{
     Alteration, Column, ColumnId, Identity, IdentityKind, Key, Modifier, Schema, Type,
 };
 use breccia_testkit::cluster::{Cluster, shut_down};
-use breccia_testkit::phases::{Phased, blocked, keys_apart, transfer};
+use breccia_testkit::phases::{Phased, keys_apart, transfer};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::{RequestError, Table, TableOptions};
 use tokio::time::Instant;

@@ -113,6 +113,10 @@ fn set_shard_key(table: &Arc<UserTable>, options: &Options) -> Result<Action> {
 }
 
 fn schema_to_alter(table: &UserTable) -> Result<&Schema> {
+    // The caller can wait for the change in progress, if the error names its table.
+    if let Some(schema) = table.schema.as_deref().filter(|schema| schema.change.is_some()) {
+        schema.alter(&[]).map_err(|error| error.with_table(&table.name))?;
+    }
     table.schema.as_deref().ok_or_else(|| {
         let name = quote_identifier(&table.name);
         let hint = format!("Convert it first: ALTER TABLE {name} SET (typed = true).");

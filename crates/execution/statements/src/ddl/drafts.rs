@@ -22,6 +22,9 @@ use crate::progress::Notices;
 
 type Result<T> = std::result::Result<T, Failure>;
 
+const VERSIONS_HINT: &str =
+    "Older versions of a row must satisfy a constraint too. Give a new column a default.";
+
 impl Block<'_> {
     pub(super) async fn alter(&self, view: &mut TableNames, change: SchemaChange) -> Result<()> {
         let SchemaChange { table: described, schema, partition, truncates } = change;
@@ -131,7 +134,7 @@ impl Block<'_> {
                     codec.admit(key, row).map(drop).map_err(|it| error_of(&it))
                 })
             });
-            checking.await?;
+            checking.await.map_err(|error| error.with_hint(VERSIONS_HINT))?;
         }
         Ok(())
     }

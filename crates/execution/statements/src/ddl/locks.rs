@@ -1,18 +1,22 @@
 //! Makes a definition wait for the transactions that use its tables.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_node::LockError;
+use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::ddl::Action;
+use breccia_postgres_values::{Error, SqlState};
 use breccia_types::lock::TableMode;
-use breccia_types::{Right, Table};
+use breccia_types::{Right, Table, TableId};
 use tokio::time::Instant;
 
 use super::Failure;
 use crate::errors::{definite, error_of_lock};
 use crate::{Request, Statements, Transaction};
 
-/// How often a wait for a draft checks its timeout.
-const DRAFT_POLL: Duration = Duration::from_millis(100);
+/// How often a wait for another migration checks its timeout.
+const POLL: Duration = Duration::from_millis(100);
 
 impl Statements {
     /// Takes the table locks of an action for `holder`, which lasts at least as long as the statement.
@@ -31,16 +35,16 @@ impl Statements {
             let table = self.node.table(name).await?;
             let mut has_waited = false;
             // The search for deadlocks sees only a wait for a lock.
-            let is_drafted =
-                !self.node.typed_tables().await_undrafted(table.id, Duration::ZERO).await;
+            let is_drafted = self.node.typed_tables().is_drafted(table.id);
             if let Some(mode) = mode.or(is_drafted.then_some(TableMode::AccessShare)) {
                 has_waited = self.lock_for_use(holder, &table, mode, request).await?;
             }
-            // The locks of a transaction can end just before its drafts do.
+            // The locks of a transaction end before its rewrites, and can do so before its drafts.
             if holder.names().is_none_or(|names| names.schema(table.id).is_none())
                 && !holder.is_private(table.id)
+                && !matches!(action, Action::DropTables(_))
             {
-                has_waited |= self.await_undrafted(&table, request).await?;
+                has_waited |= self.await_settled(table.id, request).await?;
             }
             if has_waited && self.is_redefined(&table, request).await? {
                 return Err(Failure::Outdated);
@@ -49,22 +53,32 @@ impl Statements {
         Ok(())
     }
 
-    /// Returns whether there was anything to wait for.
-    async fn await_undrafted(&self, table: &Table, request: Request<'_>) -> Result<bool, Failure> {
+    /// Returns the error of an analysis, unless its cause is a rewrite, whose end this awaits.
+    pub(super) async fn outwait(&self, error: Error, request: Request<'_>) -> Result<(), Error> {
+        let name = error.table().filter(|_| error.state() == SqlState::OBJECT_IN_USE);
+        let table = name.and_then(|name| request.host.scope().catalog.table(name).cloned());
+        let is_rewritten =
+            |it: &Arc<UserTable>| it.schema.as_ref().is_some_and(|it| !it.rewrites().is_empty());
+        let table = table.filter(is_rewritten).ok_or(error)?;
+        self.await_settled(TableId::new(table.id), request).await.map(drop)
+    }
+
+    /// Waits until a table has neither a draft nor a rewrite. Returns whether it had one.
+    async fn await_settled(&self, table: TableId, request: Request<'_>) -> Result<bool, Error> {
         let tables = self.node.typed_tables();
-        if tables.await_undrafted(table.id, Duration::ZERO).await {
+        if tables.await_settled(table, Duration::ZERO).await {
             return Ok(false);
         }
         let began = Instant::now();
         let waiting = async {
-            while !tables.await_undrafted(table.id, DRAFT_POLL).await {
+            while !tables.await_settled(table, POLL).await {
                 if request.options.lock_timeout.is_some_and(|limit| began.elapsed() >= limit) {
-                    return Err(error_of_lock(breccia_node::LockError::Timeout));
+                    return Err(error_of_lock(LockError::Timeout));
                 }
             }
             Ok(true)
         };
-        Ok(request.interruptible(waiting).await?)
+        request.interruptible(waiting).await
     }
 
     /// Whether a table differs from the one for which the statement was analyzed.

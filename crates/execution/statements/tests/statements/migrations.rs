@@ -272,7 +272,7 @@ async fn a_lone_truncate_or_drop_waits_for_writers_and_can_give_up() {
 #[tokio::test]
 async fn two_migrations_of_a_table_run_one_after_the_other() {
     let client = client().await;
-    let first = begin(&client, "alter table t add a int").await;
+    let first = begin(&client, "alter table t add a int default 0").await;
     let second = client.begin(Isolation::ReadCommitted);
     let waiting = second.start("alter table t add b int").await;
     script(&first, "commit").await;

@@ -59,6 +59,7 @@ impl Migrations {
         session.begin("begin").await?;
         let raise = "update sql_version set version = version + 1 where id = 0 returning version";
         let new = session.in_block(raise, &[]).await?.value().context("there is no version")?;
+        let new: i64 = new.parse()?;
         let old = new - 1;
         let mut statements = vec![
             format!("alter table sql_migrated add next{new} integer"),
