@@ -92,9 +92,13 @@ fn the_space_of_a_dropped_table_is_freed_without_compact() {
 #[test]
 fn a_write_that_waits_for_a_majority_is_slow_in_replication_even_if_it_was_forwarded() {
     let cluster = Cluster::start();
-    for node in &cluster.nodes {
-        let mut redis = Connection::open(&node.resp);
+    let mut connections: Vec<_> =
+        cluster.nodes.iter().map(|node| Connection::open(&node.resp)).collect();
+    // The leader keeps the stages of a forwarded write only if it is slow by its own threshold.
+    for redis in &mut connections {
         assert_eq!(redis.ask(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]), "+OK");
+    }
+    for redis in &mut connections {
         assert_eq!(redis.ask(&["SET", "key", "secret value"]), "+OK");
     }
     // One node leads the shard, so two have forwarded their write.
