@@ -148,9 +148,7 @@ fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, MetaError> {
 fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaReply, MetaError> {
     let (now, level) = (transaction.timestamp(), level_in(transaction)?);
     let mut records = Records::new(transaction);
-    if write.redefines_tables()
-        && records.rules()?.is_some_and(|rules| rules.migrations.prepared.is_some())
-    {
+    if write.redefines_tables() && records.has_prepared_migration()? {
         return Ok(refused(MetaRefusal::Migrating));
     }
     let refusal = match write {

@@ -236,6 +236,10 @@ impl<'r, 't> Records<'r, 't> {
         self.get(RULES)
     }
 
+    pub(crate) fn has_prepared_migration(&self) -> Result<bool, MetaError> {
+        Ok(self.rules()?.is_some_and(|rules| rules.migrations.prepared.is_some()))
+    }
+
     pub(crate) fn put_rules(&mut self, rules: &RulesRecord) {
         self.put(RULES, rules);
     }

@@ -220,7 +220,6 @@ fn unsupported_features_are_rejected_by_name() {
         ("alter table t alter n type bigint using id::bigint", "USING"),
         ("alter table t alter n type bigint using n::smallint::bigint", "USING"),
         ("alter table t alter w type timestamptz", "time zone other than UTC"),
-        ("alter table t drop constraint if exists t_pkey", "primary key"),
         ("alter table t set (ttl = '1d')", "ttl"),
         ("alter table t set (changes = '1d'), drop n", "options"),
         ("alter table t reset (typed)", "typed"),

@@ -6,7 +6,8 @@
 //! validity    applied | horizon; both zigzag, in microseconds | lease | flag: pending writes
 //! stamp       applied index | its timestamp | time; both zigzag, in microseconds
 //! selection   id | shape | search | filter | flag [limit] | flag [table | owner | row mode]
-//! shape       table view | owner | flag [revision] | flag: rewritten | count, (field ...)
+//! shape       table view | owner | flag [revision] | flag [schema with rewrites, as JSON]
+//!             | count, (field ...)
 //!             | count, (field's position | flag: descending | flag: nulls first ...)
 //! search      0 | count, (shard | key bytes ...)
 //!             1 | count, (shard | range ...) | flag [flag: descending] | flag: expected to be small
@@ -341,7 +342,9 @@ mod tests {
         \x01\x11\x01\x00\x00\x11\x00\x00\x04\x01\x02\x04\x06\x01d\x07\x04\x01\x01\x03\x01\x00\
             \x01\x01\x05\x01p\x01\x02pa\x00\x01\x01\x00\
             \x01\x03\x04\x01\x02x%\x05\x03\x01\x03\x00\x02\x02\x02\x02\x04\x01\x14\x01\x11\x07\x03\
-        \x02\x12\x02\x00\x00\x12\x00\x01\x02\x03\x07\x05count\x01\x07_number\x00\x01\x00\
+        \x02\x12\x02\x00\x00\x12\x00\x01\x5a{\"revision\":2,\"columns\":[],\"checks\":[],\
+            \"key\":\"generated\",\"last_column_id\":0,\"change\":null}\
+            \x02\x03\x07\x05count\x01\x07_number\x00\x01\x00\
             \x02\x01\x06\x01\x01n\x01\x00\x01\x01\x01p\x01\x01l\x01u\x01\x14\x01\x00\x01\x01\x00\
             \x00\x00\x00\x02\x03\x05\
             \x02\x01\x01\x01\x00\x01\x02\x0e\x00\x00";
