@@ -136,10 +136,13 @@ async fn a_transaction_reads_its_own_tables_beside_its_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_alters_a_table_only_before_it_depends_on_its_snapshot() {
+async fn a_transaction_alters_a_table_before_or_after_it_has_read_from_its_snapshot() {
     let client = Client::new(&node().await);
     script(&client, FILL).await;
-    let lines = "select count(*) from t => 40\nalter table t add m int => error 0A000";
+    let lines = "select count(*) from t => 40
+        alter table t add k int default 1
+        select sum(k) from t => 40
+        commit";
     script(&client.begin(RepeatableRead), lines).await;
     let lines = "create table u (id int primary key)
         insert into u values (1)

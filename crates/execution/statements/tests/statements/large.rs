@@ -293,7 +293,8 @@ async fn definitions_see_and_respect_spilled_rows() {
         update w set n = 0
         create index on w (extra)
         select id from w where extra = 7 => 7
-        alter table w add other int => error 0A000
+        alter table w add other int default 2
+        select sum(n), sum(other) from w => 0|80
         truncate w
         commit";
     script(&block, lines).await;
@@ -301,8 +302,10 @@ async fn definitions_see_and_respect_spilled_rows() {
     until_no_spills(&client.node).await;
     let block = client.begin(ReadCommitted);
     script(&block, "update copied set n = 0").await;
-    script(&client, "truncate copied").await;
-    script(&block, "commit => error 40001").await;
+    let truncating = client.start("truncate copied").await;
+    script(&block, "commit").await;
+    assert_eq!(truncating.await.unwrap(), "TRUNCATE TABLE");
+    script(&client, "select count(*) from copied => 0").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
