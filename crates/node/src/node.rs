@@ -47,6 +47,8 @@ pub struct Node {
     pub(crate) names: Option<Arc<TableNames>>,
     /// The states from which this handle reads rows, unless these are simply the present ones.
     pub(crate) view: Option<Arc<RowView>>,
+    /// Whether this handle reads the rows of typed tables as they are stored, instead of as JSON.
+    pub(crate) reads_stored: bool,
 }
 
 /// A reference to a node that does not keep the node open.
@@ -98,6 +100,7 @@ impl Node {
             hides_reasons: false,
             names: None,
             view: None,
+            reads_stored: false,
         }
     }
 

@@ -135,4 +135,5 @@ impl SqlState {
     pub const IO_ERROR: Self = Self(*b"58030");
     pub const SNAPSHOT_TOO_OLD: Self = Self(*b"72000");
     pub const INTERNAL_ERROR: Self = Self(*b"XX000");
+    pub const DATA_CORRUPTED: Self = Self(*b"XX001");
 }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::limits::{INDEX_COLUMNS_MAX, INDEX_NAME_BYTES_MAX, INDEXES_MAX, TABLE_INDEXES_MAX};
+use crate::locator::Locator;
 use crate::table::RowKind;
 use crate::{Column, ColumnType, IndexId, RequestError, Table};
 
@@ -30,6 +31,10 @@ pub struct IndexColumn {
     /// The name that the member still has in some rows, while the column is being renamed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former_name: Option<String>,
+    /// Where the rows have the column, if the table is typed.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locator: Option<Locator>,
 }
 
 /// The reason why an index cannot be created.
@@ -166,7 +171,7 @@ impl IndexColumn {
     #[must_use]
     pub fn of(name: &str, declared: &[Column]) -> Self {
         let column_type = type_of(name, declared).unwrap_or(ColumnType::Json);
-        Self { name: name.to_owned(), column_type, former_name: None }
+        Self { name: name.to_owned(), column_type, former_name: None, locator: None }
     }
 }
 

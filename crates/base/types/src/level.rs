@@ -97,7 +97,8 @@ impl Level {
     pub const SNAPSHOTS: Self = Self(30);
     /// Level 31: connections can hold advisory locks.
     pub const ADVISORY_LOCKS: Self = Self(31);
-    /// Level 32: SQL transactions can spill their writes to the shards.
+    /// Level 32: SQL transactions can spill their writes to the shards and change schemas, and typed
+    /// tables store packed rows.
     pub const SPILLS: Self = Self(32);
 
     /// The level of the previous release, beside which this build can run. Lower levels occur only

@@ -37,6 +37,8 @@ pub mod index;
 #[doc(hidden)]
 pub mod json;
 pub mod kv;
+#[doc(hidden)]
+pub mod locator;
 pub mod lock;
 pub mod read;
 pub mod redis;

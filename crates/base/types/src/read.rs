@@ -14,6 +14,17 @@ pub struct KvRead {
     pub table: TableView,
     /// The operation to perform.
     pub operation: ReadOperation,
+    /// Whether the rows of a typed table are returned as they are stored, instead of as JSON.
+    #[doc(hidden)]
+    pub is_stored: bool,
+}
+
+impl KvRead {
+    /// Creates a read that returns rows as clients see them.
+    #[must_use]
+    pub const fn new(table: TableView, operation: ReadOperation) -> Self {
+        Self { table, operation, is_stored: false }
+    }
 }
 
 /// The operation that a read performs on a shard.

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use breccia_schema::{Type, parse_extreme};
 use breccia_transfer::exported::parquet::text_of;
 use breccia_transfer::field::{boolean, fits, integer, write_json};
 use breccia_types::decimal::DecimalError;
@@ -84,6 +85,20 @@ impl Rule {
         }
     }
 
+    /// Whether a text is NaN, an infinity or a distant date, as a typed table spells it.
+    pub(super) fn is_extreme(&self, text: &str) -> bool {
+        let has_usual_year = text.as_bytes().get(4) == Some(&b'-') && !text.ends_with("BC");
+        let ty = match self.column_type {
+            _ if !self.is_typed || has_usual_year => return false,
+            ColumnType::Float if text.ends_with(['N', 'y']) => Type::FLOAT8,
+            ColumnType::Date => Type::DATE,
+            ColumnType::Timestamp if self.is_narrow => Type::TIMESTAMP,
+            ColumnType::Timestamp => Type::TIMESTAMPTZ,
+            _ => return false,
+        };
+        text.trim_start_matches('-') == "Infinity" || parse_extreme(text, ty).is_some()
+    }
+
     /// Whether the column is a timestamp that has only microseconds.
     pub(super) fn rounds_times(&self) -> bool {
         self.is_typed && self.column_type == ColumnType::Timestamp
@@ -164,6 +179,9 @@ impl Rule {
             return self.retype(json, b"null".into());
         }
         let text = text_of(json).unwrap_or_else(|| String::from_utf8_lossy(json));
+        if is_string && self.is_extreme(&text) {
+            return Ok(None);
+        }
         if is_text && !self.is_fixed && matches!(json, [b'[' | b'{', ..]) {
             return Err(self.misfit(&text, "is an array or an object", ""));
         }

@@ -143,14 +143,16 @@ impl Typed {
             identity.value.get_or_insert(1);
         }
         let complete = self.completer.complete(key, value, &identities, now).map_err(rejected)?;
-        self.codec.admit(&complete.key, &complete.value).map_err(|mut violation| {
+        let admitted = self.codec.admit_sent(&complete.key, &complete.value);
+        let stored = admitted.map_err(|mut violation| {
             if is_new {
                 violation.key.clear();
             }
             reason(violation)
         })?;
         if self.codec.schema().has_uniques() {
-            let values = self.codec.unique_values(&complete.value).into_iter();
+            let stored = stored.as_deref().unwrap_or(&complete.value);
+            let values = self.codec.unique_values(stored).into_iter();
             let digests =
                 values.map(|it| combine(u128::from_le_bytes(it.digest), it.constraint.into()));
             valid.unique_digests = digests.collect();

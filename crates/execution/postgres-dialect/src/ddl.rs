@@ -96,7 +96,7 @@ impl DdlSyntax {
         matches!(*self.0, Statement::Lock { .. })
     }
 
-    /// Whether the statement is `vacuum` or `analyze`, which change no table.
+    /// Whether the statement is `vacuum` or `analyze`, which change no definition.
     pub fn is_hint(&self) -> bool {
         matches!(*self.0, Statement::Hint { .. })
     }
@@ -119,6 +119,8 @@ pub enum Action {
     Nothing,
     /// Discards the statistics of these tables, or of all tables if none is given.
     Analyze(Vec<TableId>),
+    /// Stores the rows of these tables again, or those of all tables if none is given.
+    Pack(Vec<TableId>),
     /// Creates a table.
     CreateTable(Box<NewTable>),
     /// Changes the schema of a typed table.
@@ -253,7 +255,7 @@ pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_
         Statement::DropIndexes { names, if_exists, .. } => {
             planner.drop_indexes(names, *if_exists)?
         }
-        Statement::Hint { targets, .. } => {
+        Statement::Hint { is_full, targets, .. } => {
             let mut tables = Vec::new();
             for target in targets {
                 if let Relation::Table(table) = planner.target(target)? {
@@ -262,6 +264,8 @@ pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_
             }
             if tables.is_empty() && !targets.is_empty() {
                 Action::Nothing
+            } else if *is_full {
+                Action::Pack(tables)
             } else {
                 Action::Analyze(tables)
             }

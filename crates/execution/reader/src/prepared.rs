@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use breccia_lookup::{Decoder, Field, FieldOrder, PrimaryKey, Shape, modifier_of};
+use breccia_lookup::{Decoder, Field, FieldOrder, PrimaryKey, Shape, VALUE, modifier_of};
 use breccia_node::Node;
 use breccia_postgres_dialect::reading::{Access, Path};
 use breccia_postgres_dialect::{TableColumn, UserTable};
-use breccia_schema::{KeyCodec, Schema, committed_revision};
+use breccia_schema::{KeyCodec, Presenter, Schema, committed_revision};
 use breccia_shard::unique::ENTRIES;
 use breccia_types::{Index, Retention, Table, TableView};
 
@@ -60,7 +60,7 @@ impl Prepared {
         };
         let read_column =
             |name: &str| described.position(name).filter(|it| access.columns.contains(it));
-        let mut indexes = node.catalog().indexes_of(table.id);
+        let mut indexes = node.catalog().searchable_indexes(table.id);
         indexes
             .retain(|index| index.columns.first().and_then(|it| read_column(&it.name)).is_some());
         let has_entries = matches!(access.path, Path::Unique(_)) && shape.rewritten.is_none();
@@ -88,6 +88,11 @@ fn field(described: &UserTable, position: usize, table: &Table) -> Option<Field>
         return Some(Field::Typed(column.clone()));
     }
     let TableColumn { name, ty, modifier, .. } = described.columns.get(position)?;
+    if name == VALUE
+        && let Some(presenter) = described.schema.as_deref().and_then(Presenter::of)
+    {
+        return Some(Field::Presented(Arc::new(presenter)));
+    }
     Field::untyped(table, name).filter(|field| match field {
         Field::Declared(_, declared) if modifier_of(*declared) != *modifier => false,
         field => field.ty() == *ty,

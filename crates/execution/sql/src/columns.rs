@@ -26,7 +26,7 @@ use datafusion::common::Result;
 
 use crate::cut::StagePlan;
 use crate::decode::Decoder;
-use crate::relation::{Scan, Source, declared_columns};
+use crate::relation::{Scan, declared_columns};
 use crate::sieve::{Sieve, sifted};
 use crate::stage::refused;
 use column::Column;
@@ -45,11 +45,6 @@ pub(crate) struct Columns<'a, 's> {
     sieves: &'s [Sieve],
 }
 
-/// The name under which a column is cached.
-fn cache_name(rows: &Rows<'_>, source: &Source) -> Arc<str> {
-    format!("sql {} {source:?}", rows.form().is_some()).into()
-}
-
 impl<'a, 's> Columns<'a, 's> {
     pub(crate) fn new(
         rows: &Rows<'a>,
@@ -58,7 +53,7 @@ impl<'a, 's> Columns<'a, 's> {
         sieves: &'s [Sieve],
     ) -> Self {
         let (scan, schema) = (&stage.scan, stage.scanned());
-        let names = scan.sources.iter().map(|source| cache_name(rows, source)).collect();
+        let names = scan.sources.iter().map(|source| decoder.cache_name(source)).collect();
         Self { segments: rows.segments(), names, schema, scan, decoder, extras: None, sieves }
     }
 
@@ -121,7 +116,7 @@ impl<'a, 's> Columns<'a, 's> {
         }
         let others =
             declared_columns(&scan.table).filter(|it| scan.members().all(|own| own != *it));
-        extras.get_or_insert_with(|| Extras::guessed(rows, others)).read(rows, segments, decoder)
+        extras.get_or_insert_with(|| Extras::guessed(decoder, others)).read(rows, segments, decoder)
     }
 
     /// Skips the next segment if the minimum and maximum of a column show that no row can pass.

@@ -2,10 +2,12 @@
 
 mod cell;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use breccia_lookup::{StateColumn, read_state_cell};
 use breccia_monoid::Monoid;
+use breccia_schema::{Locator, Presenter, Schema as TableSchema};
 use breccia_shard::cells::{Cell, CellReader, Scalar, fields_of};
 use breccia_shard::reduce::{CollectionMember, Misfit};
 use breccia_shard::row_format::{RowFormat, shown};
@@ -21,6 +23,7 @@ use self::cell::Builder;
 use crate::cut::StagePlan;
 use crate::lookup::{Condition, selection};
 use crate::relation::{KEY, Scan, Source};
+use crate::typed::needs_rewrite;
 
 /// Collects rows into a batch. A row is invalid, and leaves the batch unchanged, if it does not
 /// match the declared columns or is not valid UTF-8 where text is needed.
@@ -41,8 +44,12 @@ pub(crate) struct Decoder {
     monoid: Option<Monoid>,
     /// The format of the rows, in the table of a service.
     form: Option<Arc<dyn RowFormat>>,
+    /// The schema of the rows, in a typed table.
+    typed: Option<Arc<TableSchema>>,
+    /// Shows the rows of a packed table, if `_value` is needed.
+    presenter: Option<Presenter>,
     /// Converts the rows that a schema change has not reached yet.
-    pub(crate) rewriter: Option<RowCodec>,
+    rewriter: Option<RowCodec>,
     /// Rows and bytes after which a batch is full.
     batch_rows: usize,
     batch_bytes: usize,
@@ -67,10 +74,12 @@ enum Place {
 impl Decoder {
     pub(crate) fn new(
         scan: &Scan,
+        typed: Option<Arc<TableSchema>>,
         form: Option<Arc<dyn RowFormat>>,
         schema: SchemaRef,
         (batch_rows, batch_bytes): (usize, usize),
     ) -> Self {
+        let empty = Self::without_columns(scan.table.id, typed.clone(), form);
         let mut members = CellReader::default();
         let mut place = |source: &Source| match source {
             Source::Key => (Place::Key, Builder::new(ColumnType::Text)),
@@ -84,7 +93,7 @@ impl Decoder {
                 (Place::Number(column.clone(), Cell::Null), Builder::new(column.column_type))
             }
             Source::Member(column) => {
-                members.push(&column.name, column.column_type);
+                members.push(&column.name, column.column_type, empty.locator(&column.name));
                 (Place::Member(members.columns() - 1), Builder::new(column.column_type))
             }
         };
@@ -93,12 +102,28 @@ impl Decoder {
             TableKind::Monoid(monoid) => Some(monoid),
             _ => None,
         };
-        let empty = Self::without_columns(scan.table.id, form);
-        Self { schema, columns, members, monoid, batch_rows, batch_bytes, ..empty }
+        let shown = typed.as_deref().filter(|_| scan.sources.contains(&Source::Value));
+        let presenter = shown.and_then(Presenter::of);
+        let rewriter = typed.filter(|it| needs_rewrite(it, &scan.sources)).map(RowCodec::new);
+        Self {
+            schema,
+            columns,
+            members,
+            monoid,
+            presenter,
+            rewriter,
+            batch_rows,
+            batch_bytes,
+            ..empty
+        }
     }
 
     /// Creates a decoder that is useful only for its [extra columns](Self::add_extras).
-    pub(crate) fn without_columns(table: TableId, form: Option<Arc<dyn RowFormat>>) -> Self {
+    pub(crate) fn without_columns(
+        table: TableId,
+        typed: Option<Arc<TableSchema>>,
+        form: Option<Arc<dyn RowFormat>>,
+    ) -> Self {
         Self {
             table,
             stage: None,
@@ -109,6 +134,8 @@ impl Decoder {
             extras: Vec::new(),
             monoid: None,
             form,
+            typed,
+            presenter: None,
             rewriter: None,
             batch_rows: usize::MAX,
             batch_bytes: usize::MAX,
@@ -117,10 +144,31 @@ impl Decoder {
         }
     }
 
+    /// Whether the rows are converted first. The cache holds only the columns of stored rows.
+    pub(crate) const fn rewrites(&self) -> bool {
+        self.rewriter.is_some()
+    }
+
+    /// The name under which a column is cached. A name can pass to another column without a write.
+    pub(crate) fn cache_name(&self, source: &Source) -> Arc<str> {
+        let name = format!("sql {} {source:?}", self.form.is_some());
+        match (source, &self.presenter) {
+            (Source::Member(column), _) if let Some(locator) = self.locator(&column.name) => {
+                format!("{name} {locator:?}").into()
+            }
+            (Source::Value, Some(presenter)) => format!("{name} {presenter:?}").into(),
+            _ => name.into(),
+        }
+    }
+
+    fn locator(&self, name: &str) -> Option<Locator> {
+        Some(self.typed.as_ref()?.column(name)?.locator())
+    }
+
     /// Decodes further members, until [`Decoder::take_extras`]. They make no row invalid.
     pub(crate) fn add_extras<'c>(&mut self, columns: impl Iterator<Item = &'c Column>) {
         for Column { name, column_type, .. } in columns {
-            self.members.push(name, *column_type);
+            self.members.push(name, *column_type, self.locator(name));
             self.extras.push(Some(Builder::new(*column_type)));
         }
     }
@@ -181,15 +229,18 @@ impl Decoder {
 
     fn append(&mut self, row: RowRef<'_>) -> Result<(), Misfit> {
         self.read_members(fields_of(self.table, row))?;
-        let presented = match self.monoid {
-            Some(monoid) => self.read_state(monoid, row.value)?,
-            None => None,
+        let value = match (self.monoid, &self.presenter) {
+            (Some(monoid), _) => self.read_state(monoid, row.value)?,
+            (None, Some(presenter)) => {
+                presenter.show(row.value).map_err(|it| Misfit(it.message().to_owned().into()))?
+            }
+            (None, None) => Cow::Borrowed(row.value),
         };
         // Nothing is appended until the whole row is known to be valid.
         for (place, _) in &self.columns {
             let (bytes, what) = match place {
                 Place::Key => (row.key, "_key is not valid UTF-8"),
-                Place::Value if presented.is_none() => (row.value, "_value is not valid UTF-8"),
+                Place::Value => (&*value, "_value is not valid UTF-8"),
                 _ => continue,
             };
             if std::str::from_utf8(bytes).is_err() {
@@ -200,9 +251,7 @@ impl Decoder {
             let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
             match place {
                 Place::Key => builder.append_text(text(row.key)),
-                Place::Value => {
-                    builder.append_text(presented.as_deref().unwrap_or_else(|| text(row.value)));
-                }
+                Place::Value => builder.append_text(text(&value)),
                 Place::State => builder.append_bytes(row.value),
                 Place::Number(_, cell) => builder.append(std::mem::take(cell), &[]),
                 Place::Type => {
@@ -231,17 +280,17 @@ impl Decoder {
     }
 
     /// Reads the numbers of a state, and returns its readable form if a column needs that.
-    fn read_state(&mut self, monoid: Monoid, state: &[u8]) -> Result<Option<String>, Misfit> {
+    fn read_state(&mut self, monoid: Monoid, state: &[u8]) -> Result<Cow<'static, [u8]>, Misfit> {
         let is_presented = |place: &Place| matches!(place, Place::Value | Place::Number(..));
         if !self.columns.iter().any(|(place, _)| is_presented(place)) {
-            return Ok(None);
+            return Ok(Cow::default());
         }
         let presented = monoid.present(state).map_err(|error| Misfit(error.to_string().into()))?;
         let presented = presented.to_json();
-        let mut text = None;
+        let mut text = Cow::default();
         for (place, _) in &mut self.columns {
             match place {
-                Place::Value => text = Some(presented.to_string()),
+                Place::Value => text = presented.to_string().into_bytes().into(),
                 Place::Number(column, cell) => *cell = read_state_cell(&presented, column)?,
                 _ => {}
             }

@@ -188,7 +188,8 @@ impl Stage {
     /// The same stage, which uses an index of its table if any serves it.
     pub(crate) fn with_lookup(mut self, node: &Node) -> Self {
         let stage = self.plan().ok();
-        match stage.and_then(|it| lookup::choose(it, &node.catalog().indexes_of(it.scan.table.id)))
+        match stage
+            .and_then(|it| lookup::choose(it, &node.catalog().searchable_indexes(it.scan.table.id)))
         {
             Some(Ok(lookup)) => self.request.lookup = Some(Box::new(lookup)),
             Some(Err(reason)) => self.no_index = Some(reason),

@@ -14,7 +14,6 @@ use breccia_node::Node;
 use breccia_schema::{Rewrite, Schema, committed_revision, is_draft};
 use breccia_shard::reduce::{ReduceError, Rows};
 use breccia_shard::schema_rules::{revision_in, schema_in};
-use breccia_shard::typed::RowCodec;
 use breccia_types::{Column, RequestError, Table, TableId};
 
 pub(crate) use self::walk::{Walked, walk};
@@ -32,26 +31,24 @@ pub(crate) fn schemas_of(node: &Node, tables: &[Arc<Table>]) -> Schemas {
         .collect()
 }
 
-/// Returns the codec that must rewrite a shard's rows before a scan decodes them, if any.
+/// Returns the schema under which a scan decodes a shard's rows, if they have one.
 ///
 /// # Errors
 /// [`RequestError::SchemaChanged`] if a column of the scan has another meaning in the shard.
-pub(crate) fn rewriter(scan: &Scan, rows: &Rows<'_>) -> Result<Option<RowCodec>, ReduceError> {
+pub(crate) fn installed(scan: &Scan, rows: &Rows<'_>) -> Result<Option<Arc<Schema>>, ReduceError> {
     let id = scan.table.id;
     let (shard, _) = rows.shard();
     let planned = scan.typed.as_ref();
     let revision = planned.map(|schema| committed_revision(schema.revision));
-    let installed = if revision_in(shard, id)? == revision {
-        planned.cloned()
-    } else {
-        let installed = schema_in(shard, id)?;
-        let is_committing = installed.as_ref().is_some_and(|schema| is_draft(schema.revision));
-        if is_committing || !can_serve(installed.as_deref(), scan) {
-            return Err(ReduceError::Stated(RequestError::SchemaChanged { id }));
-        }
-        installed
-    };
-    Ok(installed.filter(|schema| needs_rewrite(schema, &scan.sources)).map(RowCodec::new))
+    if revision_in(shard, id)? == revision {
+        return Ok(planned.cloned());
+    }
+    let installed = schema_in(shard, id)?;
+    let is_committing = installed.as_ref().is_some_and(|schema| is_draft(schema.revision));
+    if is_committing || !can_serve(installed.as_deref(), scan) {
+        return Err(ReduceError::Stated(RequestError::SchemaChanged { id }));
+    }
+    Ok(installed)
 }
 
 fn can_serve(installed: Option<&Schema>, scan: &Scan) -> bool {
@@ -77,6 +74,7 @@ pub(crate) fn needs_rewrite<'s>(
 ) -> bool {
     sources.into_iter().any(|source| {
         schema.rewrites().iter().any(|rewrite| match rewrite {
+            Rewrite::Pack => false,
             _ if *source == Source::Value => true,
             Rewrite::Fill { column, .. }
             | Rewrite::Rename { column, .. }

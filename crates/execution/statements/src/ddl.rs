@@ -126,6 +126,7 @@ impl Statements {
         match action {
             Action::Nothing => {}
             Action::Analyze(analyzed) => self.sql.forget_statistics(&analyzed),
+            Action::Pack(packed) => self.pack_tables(&packed, request).await?,
             Action::CreateTable(table) => {
                 let NewTable { name, schema, options, feed, query } = *table;
                 let definition = Definition { options, schema, feed };

@@ -47,7 +47,7 @@ impl Statements {
     /// Creates an executor whose queries share the queues and the memory of `sql`.
     #[must_use]
     pub fn new(node: Node, sql: &Sql) -> Self {
-        let node = node.reading(Consistency::Linearizable);
+        let node = node.reading(Consistency::Linearizable).scans().reading_stored();
         Self { sql: sql.at(node.clone()).without_deadline(), node, overlay: None }
     }
 }

@@ -328,6 +328,7 @@ impl<'a> Search<'a> {
         else {
             return Ok(true);
         };
+        let mut decoder = RowDecoder::new(&locked.table);
         let mut wishes = Vec::new();
         let mut shown = Vec::new();
         for row in batch {
@@ -338,21 +339,19 @@ impl<'a> Search<'a> {
             verdicts.insert(key.clone(), Verdict::Locked);
             if self.transaction.needs_lock(table.id, &key, locked.mode) {
                 wishes.push((key, locked.mode));
-                shown.push(bytes_of(row.get(self.query.width + 2 * at + 1))?);
+                shown.push(decoder.stored_form(bytes_of(row.get(self.query.width + 2 * at + 1))?));
             }
         }
         let options = self.request.lock_options(self.stamp);
         let has_snapshot = self.transaction.has_snapshot();
-        let mut decoder = RowDecoder::new(&locked.table);
         // This mode allows updates, which are no reason to fail or to skip a row.
         let ignores_updates =
             locked.mode == RowMode::KeyShare && (has_snapshot || locked.patience == Patience::Skip);
         let mut is_current = |at: usize, row: Option<&Row>| {
             wishes.get(at).zip(shown.get(at)).is_some_and(|((key, _), shown)| {
                 self.transaction.has_row(table.id, key)
-                    || row.is_some_and(|row| {
-                        row.value == shown || ignores_updates || decoder.shows(table, row, shown)
-                    })
+                    || row
+                        .is_some_and(|row| ignores_updates || decoder.has_value(table, row, shown))
             })
         };
         // No holder can undo a change since the snapshot.

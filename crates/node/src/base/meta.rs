@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::rules::PassId;
 use breccia_meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_router::{Consistency, Router, ShardRead};
 use breccia_schema::{Error, SqlState, violation};
@@ -146,6 +147,11 @@ impl MetaLog {
         let reason = "this node has not caught up with the cluster state".to_owned();
         Err(RequestError::ShardUnavailable { shard: ShardId::META, reason })
     }
+}
+
+/// Returns an id of 53 bits, which every reader of JSON represents exactly.
+pub(crate) fn random_pass_id() -> PassId {
+    PassId(rand::random::<u64>() >> 11)
 }
 
 /// The error for a rejected change to the table with this name.

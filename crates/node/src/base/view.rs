@@ -16,7 +16,7 @@ use breccia_shard::rules::FeedRule;
 use breccia_shard::typed::Spelling;
 use breccia_store::{Reader, RetentionRules};
 use breccia_types::{
-    Epoch, LogIndex, Member, NodeId, RequestError, ShardId, Slot, Table, TableId, TableKind,
+    Epoch, Level, LogIndex, Member, NodeId, RequestError, ShardId, Slot, Table, TableId, TableKind,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -208,6 +208,11 @@ impl ClusterView {
     /// The schema of a table, if it is typed.
     pub(crate) fn schema(&self, table: TableId) -> Option<Arc<Schema>> {
         self.state.load().as_ref()?.schema(table).cloned()
+    }
+
+    /// Whether all nodes know of packed rows.
+    pub(crate) fn can_pack(&self) -> bool {
+        self.state.load().as_ref().is_some_and(|state| state.level >= Level::SPILLS)
     }
 
     /// The conversion of the keys that clients send for a table.

@@ -28,7 +28,7 @@ async fn a_drop_that_the_process_did_not_live_to_finish_is_finished_at_the_next_
     drop(node);
 
     let node = Node::open(config()).await.expect("opens again");
-    let view = KvRead { table: table.view(), operation: ReadOperation::Count };
+    let view = KvRead::new(table.view(), ReadOperation::Count);
     for shard in node.shards() {
         assert_eq!(shard.read(&view, &[], node.clock().now()), Ok(KvReadReply::Count(0)));
     }

@@ -32,7 +32,7 @@ pub use self::status::PassStatus;
 pub(crate) use self::worker::Worker;
 use crate::base::catalog::Catalog;
 use crate::base::context;
-use crate::base::meta::{MetaLog, unexpected};
+use crate::base::meta::{MetaLog, random_pass_id, unexpected};
 use crate::base::outcome::definite;
 use crate::inspect::Collector;
 use crate::typed::check_schema_size;
@@ -233,9 +233,8 @@ impl Passes {
 
     fn origin(&self, table: &Table, request: Option<PassRequest>) -> PassOrigin {
         let user = self.caller.name();
-        let random = || PassRequest { id: RequestId::new(rand::random()), statement: 0 };
         PassOrigin {
-            id: request.unwrap_or_else(random).pass(&user),
+            id: request.map_or_else(random_pass_id, |request| request.pass(&user)),
             statement: request.map(|request| request.statement),
             user,
             name: table.name.clone(),

@@ -26,6 +26,23 @@ impl CatalogHandle {
         state.as_ref().map(|state| state.rules.indexes(table).to_vec()).unwrap_or_default()
     }
 
+    /// Like [`CatalogHandle::indexes_of`], but without the indexes whose columns a transaction block has
+    /// renamed or dropped, because other columns may have these names.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn searchable_indexes(&self, table: TableId) -> Vec<Index> {
+        let mut indexes = self.indexes_of(table);
+        let drafted = self.node.names.as_ref().and_then(|names| names.schema(table));
+        if let Some(drafted) = drafted
+            && let Some(committed) = self.node.inner.shared.view.schema(table)
+        {
+            let id_in = |schema: &Schema, name: &str| schema.column(name).map(|column| column.id);
+            let is_same = |name: &str| id_in(drafted, name) == id_in(&committed, name);
+            indexes.retain(|index| index.columns.iter().all(|column| is_same(&column.name)));
+        }
+        indexes
+    }
+
     /// Returns a number that changes whenever [`CatalogHandle::indexes_of`] changes for any table.
     #[doc(hidden)]
     #[must_use]
@@ -163,13 +180,9 @@ impl CatalogHandle {
         Box::pin(async move {
             let table = self.table_now(name).await?;
             let state = self.node.inner.shared.view.known_state()?;
-            let schema = state.schema(table.id).and_then(|schema| match schema.change {
-                None => Some(Schema::clone(schema)),
-                Some(Change::Check { .. }) => {
-                    Some(Schema { change: None, ..Schema::clone(schema) })
-                }
-                Some(_) => None,
-            });
+            let schema = state.schema(table.id);
+            let schema = schema.filter(|it| matches!(it.change, None | Some(Change::Check { .. })));
+            let schema = schema.map(|schema| schema.renewed());
             let schema = schema.ok_or_else(|| {
                 RequestError::rejected(format!(
                     "table {name:?} has no schema, or `alter table` is still changing its rows"

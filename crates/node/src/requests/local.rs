@@ -26,7 +26,7 @@ use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use tokio::time::Instant;
 
 pub(super) use self::errors::{malformed, not_run};
-use self::errors::{not_passed, splitting};
+use self::errors::{migrating, not_passed, splitting};
 use crate::requests::memory::{ReadLimits, reply_bytes};
 use crate::requests::route::LocalRoutes;
 use crate::requests::snapshots::rows;
@@ -268,6 +268,7 @@ impl LocalExecutor {
         if let ReadOperation::Get { key, as_of: None } = &read.operation
             && let Some(row) =
                 self.get_cached(found, read.table, key).map_err(|it| found.or_retry(it))?
+            && let Some(row) = if read.is_stored { Some(row) } else { found.show(read.table, row) }
         {
             return Ok(KvReadReply::Row(row));
         }
@@ -285,7 +286,10 @@ impl LocalExecutor {
         let (shard, read, now) = (found.clone(), read.clone(), self.clock.now());
         let reading = tokio::task::spawn_blocking(move || (shard.read(&read, &own, now), permit));
         let (reply, permit) = reading.await.map_err(malformed)?;
-        let reply = reply.map_err(|error| found.or_retry(error))?;
+        let reply = reply.map_err(|error| match error {
+            RequestError::SchemaChanged { .. } => migrating(),
+            error => found.or_retry(error),
+        })?;
         if let Some(permit) = permit {
             permit.finish(reply_bytes(&reply));
         }
@@ -373,7 +377,8 @@ impl LocalExecutor {
         // The slow path knows whether another replica can serve a read that has failed here.
         let Ok(row) = self.get_cached(found, table, key) else { return Ok(None) };
         found.data.check_table(table.id)?;
-        Ok(row.filter(|_| !found.may_have_skipped_merge(table, version)))
+        let row = row.filter(|_| !found.may_have_skipped_merge(table, version));
+        Ok(row.and_then(|row| found.show(table, row)))
     }
 
     /// Calls `read` with the cached state of a shard and the time, if the shard can be read without

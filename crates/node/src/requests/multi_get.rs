@@ -7,7 +7,7 @@ use breccia_activity::trace;
 use breccia_types::access::Keys;
 use breccia_types::kv::{Row, Scanned};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
-use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
+use breccia_types::read::{KvReadReply, ReadOperation};
 use breccia_types::reduce::KeyRange;
 use breccia_types::{RequestError, Right, ShardId, Table};
 use bytes::Bytes;
@@ -193,7 +193,7 @@ impl Node {
             [key] => ReadOperation::Get { key: key.clone(), as_of: None },
             _ => ReadOperation::MultiGet { keys },
         };
-        let read = KvRead { table: table.view(), operation };
+        let read = self.read_of(table.view(), operation);
         let rows = match self.read_shard(part.shard, &read).await? {
             KvReadReply::Row(row) => vec![row],
             KvReadReply::Rows(rows) if !rows.is_empty() => rows,

@@ -6,18 +6,20 @@ use std::borrow::Cow;
 use breccia_activity::trace;
 use breccia_resources::memory::read_within_current;
 use breccia_router::{Consistency, LocalError, ShardRead};
-use breccia_shard::kv;
 use breccia_shard::transactions::spills::SpillRef;
-use breccia_store::key;
+use breccia_shard::typed::{may_be_typed, shown_in};
+use breccia_shard::{ReadError, kv};
+use breccia_store::{CachedView, key};
 use breccia_types::access::Keys;
 use breccia_types::kv::{History, Row, Version};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
-use breccia_types::table::RowKind;
-use breccia_types::{RequestError, Right, ShardId, Slot, Table, Timestamp};
+use breccia_types::table::{RowKind, TableRef};
+use breccia_types::{RequestError, Right, ShardId, Slot, Table, TableView, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use crate::base::context;
+use crate::handles::ScansHandle;
 use crate::node::Node;
 use crate::requests::check::{check_key, needs};
 use crate::requests::memory::reply_bytes;
@@ -140,9 +142,14 @@ impl Node {
         slot: Slot,
         operation: ReadOperation,
     ) -> Result<KvReadReply, RequestError> {
-        let read = KvRead { table: table.view(), operation };
+        let read = self.read_of(table.view(), operation);
         self.count_read(slot);
         self.splits().across_splits(|| self.read_shard(self.shard_of(slot), &read)).await
+    }
+
+    pub(super) fn read_of(&self, table: TableView, operation: ReadOperation) -> KvRead {
+        let is_stored = self.reads_stored && self.inner.shared.view.can_pack();
+        KvRead { table, operation, is_stored }
     }
 
     /// Reads a shard, and charges the result to the memory of the current request.
@@ -183,6 +190,15 @@ impl Node {
     }
 }
 
+impl ScansHandle {
+    /// Returns a handle that reads the rows of typed tables as they are stored, instead of as JSON.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reading_stored(&self) -> Node {
+        Node { reads_stored: true, ..self.node.clone() }
+    }
+}
+
 impl LocalShard {
     /// Reads this replica on the calling thread. May block on the disk.
     pub(crate) fn read(
@@ -200,7 +216,35 @@ impl LocalShard {
             let state = self.with_spills(snapshot.as_ref(), snapshot.as_ref(), own)?;
             kv::read(state.only(read.table.id).reader(), now, read)
         };
-        found.map_err(|error| self.on_read_error(&error))
+        found.map_err(|error| self.on_failed_read(error))
+    }
+
+    /// Gives a row that was found in memory the form that clients see. Returns `None` if that needs
+    /// [`LocalShard::read`].
+    #[inline]
+    pub(super) fn show(&self, table: TableView, row: Option<Row>) -> Option<Option<Row>> {
+        let table = TableRef { id: table.id, kind: table.kind };
+        match row {
+            Some(mut row) if may_be_typed(table) => {
+                let engine = self.data.engine();
+                match shown_in(&CachedView::new(engine.as_ref()), table).ok()? {
+                    Some(shown) if shown.is_undecided => return None,
+                    Some(shown) => shown.convert(&row.key, &mut row.value).ok()?,
+                    None => {}
+                }
+                Some(Some(row))
+            }
+            row => Some(row),
+        }
+    }
+
+    /// Converts the error of a service's read.
+    pub(crate) fn on_failed_read(&self, error: ReadError) -> RequestError {
+        match error {
+            ReadError::Store(error) => self.on_read_error(&error),
+            ReadError::Refused(error) => error,
+            error => RequestError::internal(error),
+        }
     }
 }
 

@@ -66,7 +66,8 @@ impl LocalExecutor {
             };
             let retention = Retention::default();
             let table = TableView { id: call.table.id, kind: call.table.kind, retention };
-            granted.rows = self.read_own(shard, &KvRead { table, operation }, &call.spills).await?;
+            let read = KvRead { table, operation, is_stored: true };
+            granted.rows = self.read_own(shard, &read, &call.spills).await?;
             found.check_revision(&call).await?;
         }
         Ok(granted.encode())

@@ -298,7 +298,7 @@ impl ScansHandle {
     ) -> BoxFuture<'a, Result<u64, RequestError>> {
         Box::pin(async move {
             self.node.access().check_keys(Right::Read, table, Keys::ALL)?;
-            let read = &KvRead { table: table.view(), operation: ReadOperation::Count };
+            let read = &KvRead::new(table.view(), ReadOperation::Count);
             let count = |shard| async move {
                 match self.node.read_shard(shard, read).await? {
                     KvReadReply::Count(count) => Ok(count),
@@ -344,7 +344,7 @@ impl ScansHandle {
             shards.shuffle(&mut rand::rng());
             for shard in shards {
                 let operation = ReadOperation::RandomKey { seed: rand::random() };
-                let read = KvRead { table: table.view(), operation };
+                let read = KvRead::new(table.view(), operation);
                 match self.node.read_shard(shard, &read).await? {
                     KvReadReply::Key(None) => {}
                     KvReadReply::Key(found) => return Ok(found),
@@ -391,7 +391,7 @@ impl TablePages {
         shard: ShardId,
         operation: ReadOperation,
     ) -> Result<KvReadReply, RequestError> {
-        self.node.read_shard(shard, &KvRead { table: self.table, operation }).await
+        self.node.read_shard(shard, &self.node.read_of(self.table, operation)).await
     }
 }
 

@@ -340,11 +340,11 @@ impl<R: Send + 'static> BackupPages<R> {
                     self.loaded = Some(shard);
                 }
                 let operation = (self.operation)(self.scan.clone());
-                let read = KvRead { table: self.table.view(), operation };
+                let read = KvRead::new(self.table.view(), operation);
                 let (of, at) = (self.fetcher.shard(shard), self.at);
                 let reading = scratch.run(move |scratch| {
                     let data = scratch.engine.open_shard(shard)?;
-                    kv::read(data.as_ref(), at, &read).map_err(|error| of.store_error(error))
+                    kv::read_stored(data.as_ref(), at, &read).map_err(|error| of.store_error(error))
                 });
                 let page = (self.page_of)(reading.await?);
                 let mut page = page.ok_or_else(|| of.unreadable("a scan returned no page"))?;

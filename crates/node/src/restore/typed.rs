@@ -3,6 +3,7 @@
 //! A schema change that was still checking rows is left out, because it had not been acknowledged
 //! and might have failed. One that was rewriting rows is completed as they are read.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use breccia_meta::ClusterState;
@@ -95,7 +96,7 @@ impl RecordedSchema {
             None | Some(Change::Rewrite(_)) => recorded,
             Some(_) => recorded.abandoned()?,
         };
-        let schema = Schema { change: None, ..of_rows.clone() };
+        let schema = of_rows.renewed();
         let counters =
             schema.columns.iter().filter_map(|it| Counter::of(it, &self.counters)).collect();
         let restored = RestoredSchema { schema, counters };
@@ -121,25 +122,31 @@ impl TypedRows {
         renamed.collect()
     }
 
-    /// Rewrites a row or a version if necessary, and raises the counters to its identities. With
-    /// `must_fit`, a row that violates the schema is an error. Otherwise, it stays as it is.
+    /// Converts a row or a version to the JSON that clients see, and raises the counters to its
+    /// identities. With `must_fit`, a row that violates the schema is an error.
     pub(super) fn restore(
         &mut self,
         key: &[u8],
         row: &mut Bytes,
         must_fit: bool,
     ) -> Result<(), Box<Violation>> {
-        let rewritten = if must_fit {
-            self.codec.admit(key, row)?
-        } else {
-            self.codec.rewrite(key, row).unwrap_or_default()
-        };
-        if let Some(rewritten) = rewritten {
+        if must_fit {
+            self.codec.admit(key, row)?;
+        }
+        if let Ok(Some(rewritten)) = self.codec.rewrite(key, row) {
             *row = rewritten.into();
         }
+        self.raise_counters(key, row);
+        if let Cow::Owned(json) = self.codec.show(key, row)? {
+            *row = json.into();
+        }
+        Ok(())
+    }
+
+    fn raise_counters(&mut self, key: &[u8], row: &[u8]) {
         let RestoredSchema { schema, counters } = &mut self.restored;
         if counters.is_empty() {
-            return Ok(());
+            return;
         }
         let values = self.codec.decode(key, row).unwrap_or_default();
         let identities = schema.columns.iter().zip(values).filter(|(it, _)| it.identity.is_some());
@@ -148,6 +155,5 @@ impl TypedRows {
                 counter.last = counter.last.max(used);
             }
         }
-        Ok(())
     }
 }

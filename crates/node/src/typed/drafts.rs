@@ -38,10 +38,10 @@ impl TypedTables {
         self.meta.cluster.wait_until(patience, is_settled).await
     }
 
-    /// Whether a table's rows may not fit its schema, since a restore or a recovery.
+    /// Whether a table's rows may have columns that a recovery has lost.
     #[must_use]
-    pub fn is_unverified(&self, table: TableId) -> bool {
-        self.meta.cluster.state().is_some_and(|state| state.rules.typed.is_unverified(table))
+    pub fn may_have_lost_columns(&self, table: TableId) -> bool {
+        self.meta.cluster.state().is_some_and(|it| it.rules.typed.may_have_lost_columns(table))
     }
 
     /// Whether a table has a change feed.

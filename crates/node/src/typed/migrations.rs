@@ -12,20 +12,19 @@ use breccia_types::{RequestError, TableId, Timestamp};
 use futures::future::BoxFuture;
 
 use super::BlockTables;
-use crate::base::meta::table_error;
+use crate::base::meta::{random_pass_id, table_error};
 use crate::base::names::{Lease, TableNames, write_of_step};
 use crate::base::outcome::definite;
 
 impl BlockTables {
-    /// Collects the definitions of a block, which has stored rows in the tables of `written`.
-    /// Returns `None` if a table that must be empty is not. Writes to such tables wait from now on.
+    /// Collects the definitions of a block. Returns `None` if a table that must be empty is not.
+    /// Writes to such tables wait from now on.
     ///
     /// # Errors
     /// [`RequestError::NotPermitted`], or any error of writing to the shards.
     pub fn migration<'a>(
         &'a self,
         names: &'a TableNames,
-        written: &'a BTreeSet<TableId>,
     ) -> BoxFuture<'a, Result<Option<Migration>, RequestError>> {
         Box::pin(async move {
             let tables = &self.tables;
@@ -46,7 +45,7 @@ impl BlockTables {
             let mut alterations = Vec::new();
             for (table, name) in Vec::from_iter(names.altered()) {
                 tables.catalog.check_rules_change(name).await?;
-                alterations.extend(self.alteration(names, table, written.contains(&table)));
+                alterations.extend(self.alteration(names, table));
             }
             let switch = |name: &str| Switch { live: names.replaced(name), copy: names.copy(name) };
             Ok(Some(Migration {
@@ -119,17 +118,11 @@ impl BlockTables {
         pass.filter(|pass| !pass.kind.is_edit()).map(|pass| pass.origin.id)
     }
 
-    fn alteration(
-        &self,
-        names: &TableNames,
-        table: TableId,
-        has_rows: bool,
-    ) -> Option<TableAlteration> {
+    fn alteration(&self, names: &TableNames, table: TableId) -> Option<TableAlteration> {
         let draft = names.drafts.get(&table)?;
         Some(TableAlteration {
             origin: PassOrigin {
-                // Every reader of JSON represents 53 bits exactly.
-                id: PassId(rand::random::<u64>() >> 11),
+                id: random_pass_id(),
                 statement: None,
                 user: self.tables.catalog.user().unwrap_or_default().to_owned(),
                 name: draft.name.clone(),
@@ -139,7 +132,6 @@ impl BlockTables {
             former_indexes: draft.former_indexes.clone(),
             schema: names.schema(table).map(|schema| Schema::clone(schema)),
             indexes: draft.indexes.clone(),
-            has_rows,
         })
     }
 

@@ -63,6 +63,15 @@ async fn alter(node: &Node, alteration: Alteration) -> PassId {
     running(node.passes().start_change(&table, Some(from.revision), to, None).await)
 }
 
+/// Renames `price` to `cost`, and rewrites all rows as for a table with a feed.
+async fn rewrite(node: &Node) -> PassId {
+    let table = node.table("offers").await.expect("exists");
+    let from = node.catalog().schema_of(table.id).expect("is typed");
+    let mut to = from.alter(&[rename()]).expect("alters");
+    to.republish_rows(&from);
+    running(node.passes().start_change(&table, Some(from.revision), to, None).await)
+}
+
 fn rename() -> Alteration {
     Alteration::RenameColumn { from: "price".into(), to: "cost".into() }
 }
@@ -188,7 +197,7 @@ async fn a_rewrite_waits_for_disk_space_and_continues_after_a_restart() {
     drop(node);
 
     let node = open_again(|| NodeConfig { disk_reserve_bytes: Some(1 << 60), ..config() }).await;
-    let id = alter(&node, rename()).await;
+    let id = rewrite(&node).await;
     wait_until("doctor shows the pause", async || {
         let findings = node.reports().doctor().await.expect("checks");
         findings.iter().any(|it| it.message.contains("paused pass") && it.advice.contains("disk"))
@@ -216,7 +225,7 @@ async fn passes_finish_exactly_once_while_a_shard_is_split_and_their_node_stops(
     let (started, ()) = tokio::join!(start(&node, increment(), None), split_all(&node));
     assert_eq!(ended(&node, running(started)).await.rows_changed, 1_000);
     let stopped = cluster.nodes.remove(0);
-    let id = alter(&stopped, rename()).await;
+    let id = rewrite(&stopped).await;
     stopped.shutdown().await;
     assert_eq!(ended(&node, id).await.rows_changed, 1_000);
     assert_eq!(sum(&node, "cost").await, before + 1_000);

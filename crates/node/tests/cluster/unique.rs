@@ -163,7 +163,7 @@ async fn key_value_writes_keep_their_replies_and_apply_once() {
     let late = table.compare_and_set(key(0), Some(json(0)), Some(json(2)));
     assert_eq!(write(late).await, Ok(KvReply::Swapped { swapped: false, actual: Some(json(1)) }));
 
-    let row = holder(&node, &table, 1).await.expect("exists");
+    let row = node.get(&table, &key(0)).await.expect("reads").expect("exists");
     let tags = RowPattern::Tags(Vec::from_iter(tag_of(table.to_ref().kind, &row)));
     let unchanged = Condition { required: Some(tags), forbidden: None };
     write(table.put(key(0), json(2)).only_if(unchanged.clone())).await.expect("writes");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use breccia_postgres_values::{
     Context, Date, Error, Numeric, Result, SqlState, Timestamp, Type, Value, text,
 };
-use breccia_schema::Schema;
+use breccia_schema::{PackedRow, Schema, damaged};
 use breccia_shard::cells::{Cell, CellReader, fields_of};
 use breccia_shard::typed::RowCodec;
 use breccia_store::RowRef;
@@ -21,12 +21,12 @@ use crate::{Field, read_state_cell};
 pub struct Decoder {
     table: TableId,
     fields: Arc<[Field]>,
-    typed_fields: usize,
+    /// The number of typed fields that JSON rows can have, or `None` if no field is typed.
+    named_fields: Option<usize>,
     /// Has a column for each declared field.
     cells: CellReader,
     /// Converts the rows that a schema change has not reached yet.
     rewriter: Option<Box<RowCodec>>,
-    has_missed_member: bool,
 }
 
 impl Decoder {
@@ -36,20 +36,20 @@ impl Decoder {
             Field::Declared(name, column_type) => Some((name.as_str(), *column_type)),
             _ => None,
         });
+        let mut named_fields = None;
+        for field in fields.iter() {
+            if let Field::Typed(column) = field {
+                *named_fields.get_or_insert(0) +=
+                    usize::from(column.lineage.json_name(&column.name).is_some());
+            }
+        }
         Self {
             table,
-            typed_fields: fields.iter().filter(|field| matches!(field, Field::Typed(_))).count(),
+            named_fields,
             cells: CellReader::new(declared),
             rewriter: rewritten.map(|schema| Box::new(RowCodec::new(schema))),
-            has_missed_member: false,
             fields,
         }
-    }
-
-    /// Whether a row has lacked the member of a typed column. That is a null, unless the row has
-    /// the form of another schema.
-    pub const fn has_missed_member(&self) -> bool {
-        self.has_missed_member
     }
 
     /// Returns a value for each field.
@@ -65,10 +65,19 @@ impl Decoder {
         let members = fields_of(self.table, row);
         self.cells.read(members).map_err(|misfit| unfit(&misfit.0))?;
         let mut cells = (0..).map(|column| self.cells.cell(column));
+        let is_packed = self.named_fields.is_some() && PackedRow::is_packed(row.value);
+        let packed = is_packed.then(|| PackedRow::parse(row.value)).transpose().map_err(damaged)?;
         let mut values = Vec::with_capacity(self.fields.len());
         for field in self.fields.iter() {
             values.push(match field {
-                Field::Typed(_) => Value::Null,
+                Field::Typed(column) => {
+                    let json = match packed {
+                        Some(row) => row.member(column.id.0, &column.lineage).map_err(damaged)?,
+                        None => column.lineage.fill().unwrap_or_default().as_bytes(),
+                    };
+                    if json.is_empty() { Value::Null } else { column.decode(utf8(json)?)? }
+                }
+                Field::Presented(presenter) => utf8(&presenter.show(row.value)?)?.into(),
                 Field::Key => utf8(row.key)?.into(),
                 Field::Value => utf8(row.value)?.into(),
                 Field::Bytes => Value::Bytes(row.value.into()),
@@ -97,18 +106,17 @@ impl Decoder {
                 }
             });
         }
-        if self.typed_fields > 0 {
-            self.read_typed(row.value, &mut values)?;
+        if let Some(named) = self.named_fields.filter(|_| !is_packed) {
+            self.read_json(row.value, named, &mut values)?;
         }
         Ok(values)
     }
 
     /// A typed row has no duplicate members, so the scan ends with the last one that is needed.
-    fn read_typed(&mut self, row: &[u8], values: &mut [Value]) -> Result<()> {
+    fn read_json(&self, row: &[u8], mut missing: usize, values: &mut [Value]) -> Result<()> {
         let malformed = |Malformed| unfit("it is not a JSON object");
         let mut json = Scanner::new(row).map_err(malformed)?;
         let mut rest = json.open_object().map_err(malformed)?;
-        let mut missing = self.typed_fields;
         // Members usually have the order of the fields.
         let mut expected = 0;
         while missing > 0
@@ -116,7 +124,10 @@ impl Decoder {
         {
             let mut positions = (expected..self.fields.len()).chain(0..expected);
             let found = positions.find_map(|at| match self.fields.get(at)? {
-                Field::Typed(column) if name.is(&column.name) == Ok(true) => Some((at, column)),
+                Field::Typed(column) => {
+                    let own = column.lineage.json_name(&column.name)?;
+                    (name.is(own) == Ok(true)).then_some((at, column))
+                }
                 _ => None,
             });
             let Some((at, column)) = found else {
@@ -129,7 +140,6 @@ impl Decoder {
             expected = at + 1;
             missing -= 1;
         }
-        self.has_missed_member |= missing > 0;
         Ok(())
     }
 }

@@ -2,15 +2,17 @@
 //!
 //! ```text
 //! field         0 key; 1 version; 2 value; 3 bytes of the value; 4 type of a Redis key;
-//!               5 | name | OID varint | modifier zigzag; 6 | name | column type;
-//!               7 | monoid as text | flag [name | flag [field] | column type]
+//!               5 | name | OID varint | modifier zigzag | locator; 6 | name | column type;
+//!               7 | monoid as text | flag [name | flag [field] | column type]; 8 | presenter
 //! column type   0 boolean; 1 integer; 2 float; 3 timestamp; 4 text; 5 JSON; 6 date;
 //!               7 | precision u8 | scale u8
 //! ```
 
+use std::sync::Arc;
+
 use breccia_monoid::Monoid;
 use breccia_postgres_values::{Modifier, Type};
-use breccia_schema::ColumnId;
+use breccia_schema::{ColumnId, Locator, Presenter};
 use breccia_types::redis::Database;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{Column, ColumnType, DecimalType, Table, TableKind};
@@ -35,6 +37,8 @@ pub enum Field {
     Version,
     /// The value, as text.
     Value,
+    /// The value of a row of a packed table, as JSON text.
+    Presented(Arc<Presenter>),
     /// The value, as `bytea`.
     Bytes,
     /// The type of a Redis key.
@@ -69,7 +73,11 @@ impl Field {
     /// The type of the values.
     pub fn ty(&self) -> Type {
         match self {
-            Self::Key | Self::Value | Self::RedisType | Self::State(_, None) => Type::TEXT,
+            Self::Key
+            | Self::Value
+            | Self::Presented(_)
+            | Self::RedisType
+            | Self::State(_, None) => Type::TEXT,
             Self::Version => Type::TIMESTAMPTZ,
             Self::Bytes => Type::BYTEA,
             Self::Typed(column) => column.ty,
@@ -101,6 +109,11 @@ impl Field {
                 to.put_bytes(column.name.as_bytes());
                 to.put_varint(column.ty.oid().into());
                 to.put_zigzag(column.modifier.0.into());
+                column.locator().put(to);
+            }
+            Self::Presented(presenter) => {
+                to.put_u8(8);
+                presenter.put(to);
             }
             Self::Declared(name, column_type) => {
                 to.put_u8(6);
@@ -131,8 +144,9 @@ impl Field {
                 let name = from.take_text()?;
                 let ty = Type::from_oid(from.take_number()?).ok_or(invalid)?;
                 let modifier = Modifier(from.take_zigzag()?.try_into().or(Err(invalid))?);
-                // Rows name their members, so the id is not needed.
-                Self::Typed(breccia_schema::Column::new(ColumnId(0), name, ty, modifier))
+                let Locator { id, lineage } = Locator::take(from)?;
+                let column = breccia_schema::Column::new(ColumnId(id), name, ty, modifier);
+                Self::Typed(breccia_schema::Column { lineage, ..column })
             }
             6 => Self::Declared(from.take_text()?, take_column_type(from)?),
             7 => {
@@ -146,6 +160,7 @@ impl Field {
                 })?;
                 Self::State(monoid, number)
             }
+            8 => Self::Presented(Arc::new(Presenter::take(from)?)),
             tag => return Err(from.unknown("field", tag)),
         })
     }

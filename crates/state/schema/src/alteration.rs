@@ -1,15 +1,13 @@
 //! Turns the actions of an `alter table` into one schema change.
 
-use std::collections::BTreeMap;
-
 use breccia_postgres_values::cast::coercion;
 
 use crate::column::is_text;
 use crate::schema::duplicate_column;
 use crate::unique::take_id;
 use crate::{
-    Change, Check, Column, ColumnDefault, ColumnId, Error, Identity, Key, Modifier, Result,
-    Rewrite, Schema, SqlState, Type,
+    Change, Check, Column, ColumnDefault, ColumnId, Error, Identity, Key, Lineage, Modifier,
+    Result, Rewrite, Schema, SqlState, Type,
 };
 
 /// One action of an `alter table`.
@@ -47,7 +45,6 @@ pub enum Alteration {
 /// The new schema, while alterations are applied to it.
 struct Draft {
     schema: Schema,
-    fills: BTreeMap<ColumnId, String>,
     /// Whether existing rows may violate the new schema.
     needs_check: bool,
     /// Whether the rows need other keys.
@@ -64,12 +61,7 @@ impl Schema {
         }
         let current =
             Self { revision: self.revision.saturating_add(1), change: None, ..self.clone() };
-        let mut draft = Draft {
-            schema: current.clone(),
-            fills: BTreeMap::new(),
-            needs_check: false,
-            changes_keys: false,
-        };
+        let mut draft = Draft { schema: current.clone(), needs_check: false, changes_keys: false };
         for alteration in alterations {
             draft.apply(alteration.clone())?;
         }
@@ -94,14 +86,11 @@ impl Draft {
                 self.check_unused(&column.name)?;
                 let id = ColumnId(self.schema.last_column_id.0.saturating_add(1));
                 self.schema.last_column_id = id;
-                self.schema.columns.push(Column { id, ..column });
-                self.fills.extend(fill.filter(|json| json != "null").map(|json| (id, json)));
+                let lineage = Lineage::Added(fill.filter(|json| json != "null"));
+                self.schema.columns.push(Column { id, lineage, ..column });
+                self.schema.is_packed = true;
             }
-            Alteration::RenameColumn { from, to } => {
-                self.position(&from)?;
-                self.check_unused(&to)?;
-                self.column(&from)?.name = to;
-            }
+            Alteration::RenameColumn { from, to } => self.rename_column(&from, to)?,
             Alteration::DropColumn { name } => self.drop_column(&name)?,
             Alteration::Retype { name, ty, modifier } => self.retype(&name, ty, modifier)?,
             Alteration::SetNotNull { name, is_not_null } => {
@@ -158,12 +147,27 @@ impl Draft {
         Ok(())
     }
 
+    fn rename_column(&mut self, from: &str, to: String) -> Result<()> {
+        self.position(from)?;
+        self.check_unused(&to)?;
+        let column = self.column(from)?;
+        if let Some(stored) = column.lineage.json_name(from).map(str::to_owned) {
+            column.lineage =
+                if stored == to { Lineage::Original } else { Lineage::Renamed(stored) };
+        }
+        column.name = to;
+        self.schema.is_packed = true;
+        Ok(())
+    }
+
     fn drop_column(&mut self, name: &str) -> Result<()> {
         if self.is_in_key(name) {
             self.drop_key();
         }
         let position = self.position(name)?;
         let dropped = self.schema.columns.remove(position);
+        self.schema.dropped_names.extend(dropped.lineage.json_name(name).map(str::to_owned));
+        self.schema.is_packed = true;
         self.schema.uniques.retain(|unique| !unique.columns.contains(&dropped.id));
         self.schema.checks.retain(|check| !check.program.columns().contains(&position));
         for check in &mut self.schema.checks {
@@ -205,28 +209,17 @@ impl Draft {
 
     /// Compares the columns with the old ones, and notes whether the rows need a check.
     fn rewrites(&mut self, before: &Schema) -> Result<Vec<Rewrite>> {
-        let dropped = before.columns.iter().filter(|old| self.schema.position_of(old.id).is_none());
-        let mut rewrites: Vec<_> =
-            dropped.map(|old| Rewrite::Drop { name: old.name.clone() }).collect();
+        let mut rewrites = Vec::new();
         for new in &self.schema.columns {
             let column = new.id;
-            // A member with such a name could belong to either column.
-            if before.column(&new.name).is_some_and(|old| old.id != column) {
-                return Err(Error::unsupported("reusing a column's name within one statement"));
-            }
             let Some(old) = before.column_with_id(column) else {
-                if let Some(json) = self.fills.remove(&column) {
-                    new.verify(&json)?;
-                    rewrites.push(Rewrite::Fill { column, json });
-                } else {
-                    self.needs_check |= new.is_not_null;
+                match new.lineage.fill() {
+                    Some(json) => new.verify(json)?,
+                    None => self.needs_check |= new.is_not_null,
                 }
                 continue;
             };
             self.needs_check |= new.is_not_null && !old.is_not_null;
-            if old.name != new.name {
-                rewrites.push(Rewrite::Rename { column, from: old.name.clone() });
-            }
             if !keeps_members(old, new) {
                 self.needs_check = true;
                 rewrites.push(Rewrite::Cast { column, from: old.ty, modifier: old.modifier });

@@ -25,10 +25,13 @@ pub enum Change {
     },
 }
 
-/// An idempotent change to a row.
+/// An idempotent change to a row. `Fill`, `Rename` and `Drop` occur only in the logs and backups of
+/// tables that were not packed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Rewrite {
+    /// Stores every row again, packed and without the values of dropped columns.
+    Pack,
     /// Adds a member that is absent. An explicit null stays.
     Fill {
         /// The new column.
@@ -81,6 +84,30 @@ impl Schema {
             _ => None,
         };
         Some(Self { revision: self.revision.saturating_add(1), change, ..self.clone() })
+    }
+
+    /// Returns the schema that starts to [pack](Rewrite::Pack) all rows.
+    pub fn packing(&self) -> Result<Self> {
+        let change = Some(Change::Rewrite(vec![Rewrite::Pack]));
+        Ok(Self { change, is_packed: true, ..self.alter(&[])? })
+    }
+
+    /// Makes a change from `old` also store all rows again, if they look different afterward. That
+    /// is how the consumers of a feed get their new form.
+    pub fn republish_rows(&mut self, old: &Self) {
+        let shape = |schema: &Self| {
+            let shown = schema.columns.iter();
+            let shown =
+                shown.filter(|it| it.id <= old.last_column_id || it.lineage.fill().is_some());
+            Vec::from_iter(shown.map(|it| (it.id, it.name.clone())))
+        };
+        let is_reshaped = self.is_packed && shape(self) != shape(old);
+        match &mut self.change {
+            Some(Change::Check { target }) => target.republish_rows(old),
+            Some(Change::Rewrite(rewrites)) if is_reshaped => rewrites.push(Rewrite::Pack),
+            None if is_reshaped => self.change = Some(Change::Rewrite(vec![Rewrite::Pack])),
+            _ => {}
+        }
     }
 
     /// Whether every stored row is known to fit the schema, and to have the right key.

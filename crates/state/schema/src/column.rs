@@ -5,7 +5,7 @@ use breccia_types::{ColumnType, DecimalType};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::PADDED_LENGTH_MAX;
-use crate::{Error, Modifier, Result, SqlState, Type};
+use crate::{Error, Lineage, Locator, Modifier, Result, SqlState, Type};
 
 /// A column of a typed table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,7 +13,7 @@ use crate::{Error, Modifier, Result, SqlState, Type};
 pub struct Column {
     /// The id, which survives a rename.
     pub id: ColumnId,
-    /// The name of the column, and of its member in each row.
+    /// The name of the column, and of its member in the JSON that clients see.
     pub name: String,
     /// The type.
     #[serde(with = "type_name")]
@@ -26,6 +26,9 @@ pub struct Column {
     pub default: Option<ColumnDefault>,
     /// The counter that supplies values instead of a default.
     pub identity: Option<Identity>,
+    /// How rows that are older than the name or the column have it.
+    #[serde(default, skip_serializing_if = "Lineage::is_original")]
+    pub lineage: Lineage,
 }
 
 /// The number of a column within its table, from 1. It is never reused.
@@ -81,8 +84,13 @@ pub enum IdentityKind {
 impl Column {
     /// Creates a nullable column without a default.
     pub fn new(id: ColumnId, name: impl Into<String>, ty: Type, modifier: Modifier) -> Self {
-        let name = name.into();
-        Self { id, name, ty, modifier, is_not_null: false, default: None, identity: None }
+        let (name, lineage) = (name.into(), Lineage::Original);
+        Self { id, name, ty, modifier, is_not_null: false, default: None, identity: None, lineage }
+    }
+
+    /// Where stored rows have the column.
+    pub fn locator(&self) -> Locator {
+        Locator { id: self.id.0, lineage: self.lineage.clone() }
     }
 
     /// The nearest type of an untyped table that holds every value of the column without loss.

@@ -52,7 +52,9 @@ impl Column {
         }
         let is_safe = match self.ty {
             // PostgreSQL would guess the order of the day and the month.
-            Type::DATE | Type::TIMESTAMP | Type::TIMESTAMPTZ => false,
+            Type::DATE | Type::TIMESTAMP | Type::TIMESTAMPTZ => {
+                content.trim_start_matches('-').eq_ignore_ascii_case("infinity")
+            }
             // Nearly any text is valid in the escape format, including base64.
             Type::BYTEA => content.starts_with("\\x"),
             // A short exponent can take long to parse.

@@ -16,10 +16,13 @@ mod change;
 mod conversion;
 mod draft;
 
+mod extreme;
 mod import;
 mod json;
 mod key;
 mod member;
+mod packed;
+mod presenter;
 mod row;
 
 pub mod limits;
@@ -36,12 +39,16 @@ pub use breccia_postgres_values::{
     Error, Modifier, Result, SqlState, Type, Value, quote_identifier,
 };
 pub use breccia_types::edit::UniqueValue;
+pub use breccia_types::locator::{Lineage, Locator};
 
 pub use alteration::Alteration;
 pub use change::{Change, Retyping, Rewrite};
 pub use column::{Column, ColumnDefault, ColumnId, DefaultKind, Identity, IdentityKind};
 pub use draft::{committed_revision, is_draft};
+pub use extreme::parse_extreme;
 pub use key::{KeyCodec, KeyRange, generate_key};
+pub use packed::{PackedRow, damaged};
+pub use presenter::Presenter;
 pub use program::{Assignment, Function, Inputs, Program, put_values, take_values};
 pub use row::RowEncoder;
 pub use schema::{Check, Key, Schema, TemplatePart};

@@ -3,8 +3,6 @@
 //! Encoding rounds a value as an assignment in SQL does. Decoding rejects a member that would need
 //! rounding, because the row is stored as the client wrote it.
 
-use std::ops::Range;
-
 use breccia_postgres_values::cast::apply_modifier;
 use breccia_postgres_values::limits::check_size;
 use breccia_postgres_values::{Date, Numeric, Timestamp, order, text};
@@ -13,12 +11,10 @@ use breccia_types::{date, instant};
 use serde_json::value::RawValue;
 
 use crate::column::decimal;
+use crate::extreme::{self, is_extreme, parse_extreme};
 use crate::json::{self, quote, unquote};
 use crate::{CONTEXT, Column, Error, Modifier, Result, SqlState, Type, Value};
 
-/// The years 1 to 9999, in days since 2000. Their dates have a fixed width.
-const DAYS: Range<i64> = -730_119..2_921_940;
-const DAY_MICROS: i64 = 86_400_000_000;
 const DATE_BYTES: usize = "2000-01-01".len();
 const UUID_BYTES: usize = 36;
 /// The memory that an item of an array is assumed to need, apart from its text.
@@ -64,6 +60,19 @@ impl Column {
         if self.form().surely_fits(json) { Ok(()) } else { self.decode(json).map(drop) }
     }
 
+    /// Like [`Column::verify`], for a table that is not packed.
+    #[inline]
+    pub fn verify_unpacked(&self, json: &str) -> Result<()> {
+        if self.form().surely_fits(json) || !is_extreme(&self.decode(json)?) {
+            return Ok(());
+        }
+        let what =
+            "storing NaN, an infinity or a year outside 1 to 9999 in a table of an earlier version";
+        Err(Error::unsupported(what)
+            .with_column(&self.name)
+            .with_hint("Run VACUUM FULL on the table."))
+    }
+
     fn form(&self) -> Form {
         Form { ty: self.ty, modifier: self.modifier }
     }
@@ -81,7 +90,7 @@ impl Form {
             Value::Null => out.push_str("null"),
             Value::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
             Value::Int(_) => text::write(value, self.ty, &CONTEXT, out)?,
-            Value::Float(number) if !number.is_finite() => return Err(self.not_finite()),
+            Value::Float(_) if is_extreme(value) => extreme::encode(value, self.ty, out)?,
             Value::Float(_) => text::write(value, self.ty, &CONTEXT, out)?,
             Value::Numeric(_) => self.encode_numeric(&self.fit(value)?, out)?,
             Value::Text(text) if self.is_json() => json::embed(text, out),
@@ -95,12 +104,15 @@ impl Form {
                 }
                 out.push(']');
             }
-            _ => {
-                // The backslash that starts a `bytea` is the only character that needs an escape.
-                out.push_str(if self.ty == Type::BYTEA { "\"\\" } else { "\"" });
-                write_plain(&self.fit(value)?, self.ty, out)?;
-                out.push_str(if self.ty == Type::TIMESTAMPTZ { "Z\"" } else { "\"" });
-            }
+            _ => match self.fit(value)? {
+                value if is_extreme(&value) => extreme::encode(&value, self.ty, out)?,
+                value => {
+                    // The backslash that starts a `bytea` is the only character that needs an escape.
+                    out.push_str(if self.ty == Type::BYTEA { "\"\\" } else { "\"" });
+                    write_plain(&value, self.ty, out)?;
+                    out.push_str(if self.ty == Type::TIMESTAMPTZ { "Z\"" } else { "\"" });
+                }
+            },
         }
         Ok(())
     }
@@ -151,6 +163,9 @@ impl Form {
             b'-' | b'0'..=b'9' if self.ty.is_integer() => self.decode_integer(json),
             b'-' | b'0'..=b'9' if is_number || self.ty == Type::NUMERIC => self.decode_cell(json),
             b'"' if self.is_json() => json::extract_string(&unquote(json)?, self.ty),
+            b'"' if self.ty.is_float() => {
+                parse_extreme(&unquote(json)?, self.ty).ok_or_else(|| self.mismatch("a string"))
+            }
             b'"' if is_string => self.decode_cell(&unquote(json)?),
             b't' | b'f' if self.ty == Type::BOOL => Ok(Value::Bool(json == "true")),
             b'[' if self.ty.is_array => self.decode_array(json),
@@ -177,16 +192,16 @@ impl Form {
             Type::FLOAT4 | Type::FLOAT8 => {
                 text::parse(cell, self.ty, &CONTEXT).map_err(|_| Error::out_of_range(self.ty))?
             }
-            Type::DATE => {
-                Date::from_unix(date::parse(cell).ok_or_else(|| self.misspelled())?)?.into()
-            }
-            Type::TIMESTAMP | Type::TIMESTAMPTZ => {
-                let written = instant::parse(cell).ok_or_else(|| self.misspelled())?;
-                Timestamp::from_unix(written.instant.as_micros())?.into()
-            }
+            Type::DATE => match date::parse(cell) {
+                Some(days) => Date::from_unix(days)?.into(),
+                None => parse_extreme(cell, self.ty).ok_or_else(|| self.misspelled())?,
+            },
+            Type::TIMESTAMP | Type::TIMESTAMPTZ => match instant::parse(cell) {
+                Some(written) => Timestamp::from_unix(written.instant.as_micros())?.into(),
+                None => parse_extreme(cell, self.ty).ok_or_else(|| self.misspelled())?,
+            },
             _ => self.decode_canonical(cell).ok_or_else(|| self.misspelled())?,
         };
-        check_year(&value)?;
         self.fit_exactly(value)
     }
 
@@ -311,13 +326,16 @@ impl Form {
 
     fn not_finite(self) -> Error {
         let ty = self.ty.format(self.modifier);
-        Error::unsupported(format_args!("storing NaN or an infinity as {ty}"))
+        Error::unsupported(format_args!("storing NaN as {ty}"))
+            .with_hint("Use numeric without a precision.")
     }
 }
 
 /// Appends the text of a value. A timestamp is in UTC, with a `T` and without a zone.
 pub(crate) fn write_plain(value: &Value, ty: Type, out: &mut String) -> Result<()> {
-    check_year(value)?;
+    if is_extreme(value) {
+        return Err(Error::unsupported("a date outside the years 1 to 9999 in a primary key"));
+    }
     if !matches!(value, Value::Timestamp(_)) {
         return text::write(value, ty, &CONTEXT, out);
     }
@@ -325,16 +343,4 @@ pub(crate) fn write_plain(value: &Value, ty: Type, out: &mut String) -> Result<(
     text::write(value, Type::TIMESTAMP, &CONTEXT, out)?;
     out.replace_range(space..=space, "T");
     Ok(())
-}
-
-fn check_year(value: &Value) -> Result<()> {
-    let days = match value {
-        Value::Date(date) => i64::from(date.0),
-        Value::Timestamp(timestamp) => timestamp.0.div_euclid(DAY_MICROS),
-        _ => return Ok(()),
-    };
-    if DAYS.contains(&days) {
-        return Ok(());
-    }
-    Err(Error::unsupported("storing an infinite date, or one outside the years 1 to 9999,"))
 }

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::key::is_key_type;
 use crate::limits::{CHECKS_MAX, COLUMNS_MAX, KEY_COLUMNS_MAX};
 use crate::{
-    CONTEXT, Change, Column, ColumnId, Error, Inputs, Program, Result, SqlState, Unique, Value,
+    CONTEXT, Change, Column, ColumnId, Error, Inputs, Lineage, Program, Result, SqlState, Unique,
+    Value,
 };
 
 /// The names that queries and exports give to the parts of a stored row.
@@ -36,6 +37,12 @@ pub struct Schema {
     /// The highest id that a unique constraint has ever had, even in a change that failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_unique_id: Option<u32>,
+    /// Whether new rows are [packed](crate::PackedRow). Older ones may still be JSON.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_packed: bool,
+    /// The names under which JSON rows have the columns that were dropped since.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dropped_names: Vec<String>,
 }
 
 /// A check constraint.
@@ -99,8 +106,23 @@ impl Schema {
             change: None,
             uniques: Vec::new(),
             last_unique_id: None,
+            is_packed: false,
+            dropped_names: Vec::new(),
         }
         .completed()
+    }
+
+    /// Returns the schema for a new table, which gets the rows as clients see them.
+    #[must_use]
+    pub fn renewed(&self) -> Self {
+        let renewed = |column: &Column| Column { lineage: Lineage::Original, ..column.clone() };
+        Self {
+            columns: self.columns.iter().map(renewed).collect(),
+            change: None,
+            is_packed: false,
+            dropped_names: Vec::new(),
+            ..self.clone()
+        }
     }
 
     pub(crate) fn completed(mut self) -> Result<Self> {

@@ -1,7 +1,8 @@
-//! Schemas and their changes. The service's tests cover rows.
+//! Schemas and their changes. The shard's tests cover their enforcement.
 
 mod keys;
 mod programs;
+mod rows;
 mod uniques;
 
 use super::*;
@@ -58,17 +59,17 @@ fn a_change_has_only_the_phases_that_it_needs() {
     for (alterations, expected) in [
         (vec![add("x", false, None)], ""),
         (vec![add("x", true, None)], "check"),
-        (vec![add("x", true, Some("1"))], "rewrite"),
+        (vec![add("x", true, Some("1"))], ""),
         (vec![add("b", false, None)], "42701"),
         (vec![add("_key", false, None)], "0A000"),
         (vec![retype("a", Type::INT8)], ""),
         (vec![retype("a", Type::TEXT)], "rekey rewrite"),
         (vec![retype("b", Type::INT2)], "check rewrite"),
         (vec![retype("b", Type::UUID)], "42846"),
-        (vec![remove("a")], "rekey rewrite"),
+        (vec![remove("a")], "rekey"),
         (vec![remove("x")], "42703"),
-        (vec![remove("b"), add("b", false, None)], "0A000"),
-        (vec![Alteration::AddCheck(check("c", 2)), remove("b")], "check rewrite"),
+        (vec![remove("b"), add("b", false, None)], ""),
+        (vec![Alteration::AddCheck(check("c", 2)), remove("b")], "check"),
         (vec![Alteration::AddCheck(check("pk", 2))], "42710"),
         (vec![Alteration::SetNotNull { name: "a".into(), is_not_null: false }], "42P16"),
         (vec![add_key()], "42P16"),

@@ -1,21 +1,24 @@
-//! Converts the members of JSON rows to the declared types of their columns.
+//! Converts the members of rows to the declared types of their columns.
 //!
 //! Queries and [index entries](crate::entries) share this conversion, so that they agree on every
 //! row. Replicas must agree on it too: accepting another form of a value, or rejecting one, needs a
 //! new feature level. The fixture `testdata/cells-v1.txt` records the present rules.
 
+mod extreme;
 mod scalar;
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ops::Range;
 
+use breccia_schema::{Locator, PackedRow, damaged};
 use breccia_store::RowRef;
 use breccia_types::decimal::DecimalError;
 use breccia_types::json::{Layout, Malformed, Scanner, Text, Value, explain, whole_number};
 use breccia_types::redis::Database;
 use breccia_types::{ColumnType, DecimalType, Level, TableId, date, instant};
 
+use self::extreme::extreme;
 pub use self::scalar::Scalar;
 use crate::reduce::Misfit;
 use crate::row_format::SCALAR_COLUMN;
@@ -46,14 +49,22 @@ pub struct CellReader {
     /// One cell for each member.
     cells: Vec<Cell>,
     texts: Vec<u8>,
+    rules: Rules,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Rules {
     /// Whether `5.0` and `1e3` are misfits of an integer column.
     needs_plain_integers: bool,
+    /// Whether rows may be packed, and may have NaN, infinities and distant dates.
+    is_typed: bool,
 }
 
 #[derive(Debug, Clone)]
 struct Member {
     name: String,
     column_type: ColumnType,
+    locator: Option<Locator>,
 }
 
 /// The value of one column in one row.
@@ -85,7 +96,7 @@ impl CellReader {
     pub fn new<'c>(columns: impl IntoIterator<Item = (&'c str, ColumnType)>) -> Self {
         let mut reader = Self::default();
         for (name, column_type) in columns {
-            reader.push(name, column_type);
+            reader.push(name, column_type, None);
         }
         reader
     }
@@ -93,15 +104,20 @@ impl CellReader {
     /// Converts values as replicas do at this feature level, instead of the highest.
     #[must_use]
     pub fn at_level(self, level: Level) -> Self {
-        Self { needs_plain_integers: level < Level::SAFE_DEFAULTS, ..self }
+        let needs_plain_integers = level < Level::SAFE_DEFAULTS;
+        Self { rules: Rules { needs_plain_integers, ..self.rules }, ..self }
     }
 
-    /// Adds a column after the others.
-    pub fn push(&mut self, name: &str, column_type: ColumnType) {
-        if self.members.len() >= COMPARED_NAMES_MAX {
+    /// Adds a column after the others. That of a typed table needs its locator.
+    pub fn push(&mut self, name: &str, column_type: ColumnType, locator: Option<Locator>) {
+        self.rules.is_typed |= locator.is_some();
+        let member = Member { name: name.to_owned(), column_type, locator };
+        if self.members.len() >= COMPARED_NAMES_MAX
+            && let Some(name) = member.json_name()
+        {
             self.later_members.entry(name.to_owned()).or_insert(self.members.len());
         }
-        self.members.push(Member { name: name.to_owned(), column_type });
+        self.members.push(member);
         self.cells.push(Cell::Null);
         self.layout = Layout::default();
     }
@@ -153,12 +169,7 @@ impl CellReader {
             return self.read(value);
         };
         let scanned = Scanner::new(value).and_then(|mut json| {
-            *cell = read_cell(
-                &mut json,
-                member.column_type,
-                self.needs_plain_integers,
-                &mut self.texts,
-            )?;
+            *cell = read_cell(&mut json, member.column_type, self.rules, &mut self.texts)?;
             json.end()
         });
         scanned.map_err(|Malformed| self.not_an_object(value))?;
@@ -171,9 +182,40 @@ impl CellReader {
     /// # Errors
     /// [`Malformed`] if the value is not a JSON object.
     pub fn scan(&mut self, value: &[u8]) -> Result<(), Malformed> {
-        let Self { members, later_members, layout, cells, texts, needs_plain_integers } = self;
-        cells.fill(Cell::Null);
-        texts.clear();
+        self.texts.clear();
+        if !self.rules.is_typed {
+            self.cells.fill(Cell::Null);
+        } else if PackedRow::is_packed(value) {
+            let row = PackedRow::parse(value)?;
+            return self.read_each(|locator| row.member(locator.id, &locator.lineage));
+        } else {
+            self.read_each(|locator| Ok(locator.lineage.fill().unwrap_or_default().as_bytes()))?;
+        }
+        self.scan_object(value)
+    }
+
+    /// Sets each cell from the JSON of its member, which is empty for a null.
+    #[inline]
+    fn read_each<'a>(
+        &'a mut self,
+        json_of: impl Fn(&'a Locator) -> Result<&'a [u8], Malformed>,
+    ) -> Result<(), Malformed> {
+        for (member, cell) in self.members.iter().zip(&mut self.cells) {
+            *cell = match member.locator.as_ref().map(&json_of).transpose()? {
+                None | Some([]) => Cell::Null,
+                Some(json) => read_cell(
+                    &mut Scanner::new(json)?,
+                    member.column_type,
+                    self.rules,
+                    &mut self.texts,
+                )?,
+            };
+        }
+        Ok(())
+    }
+
+    fn scan_object(&mut self, value: &[u8]) -> Result<(), Malformed> {
+        let Self { members, later_members, layout, cells, texts, rules } = self;
         let mut json = Scanner::new(value)?;
         let mut rest = json.open_object()?;
         let mut place = 0;
@@ -184,7 +226,7 @@ impl CellReader {
             let wanted = at.and_then(|at| Some((members.get(at)?, cells.get_mut(at)?)));
             match wanted {
                 Some((member, cell)) => {
-                    *cell = read_cell(&mut json, member.column_type, *needs_plain_integers, texts)?;
+                    *cell = read_cell(&mut json, member.column_type, *rules, texts)?;
                 }
                 None => json.skip()?,
             }
@@ -241,6 +283,9 @@ impl CellReader {
 
     #[cold]
     fn not_an_object(&self, value: &[u8]) -> Misfit {
+        if self.rules.is_typed && PackedRow::is_packed(value) {
+            return Misfit(damaged(Malformed).message().to_owned().into());
+        }
         let name = self.members.first().map_or("", |member| &member.name);
         let why = explain::<serde_json::Map<String, serde_json::Value>>(value);
         Misfit(format!("{name:?} cannot be read, as the value is not a JSON object: {why}").into())
@@ -248,9 +293,13 @@ impl CellReader {
 }
 
 impl Member {
+    fn json_name(&self) -> Option<&str> {
+        self.locator.as_ref().map_or(Some(&self.name), |it| it.lineage.json_name(&self.name))
+    }
+
     #[cold]
     fn misfit(&self, what: &str) -> Misfit {
-        let Self { name, column_type } = self;
+        let Self { name, column_type, .. } = self;
         let declared = match column_type {
             ColumnType::Boolean => "a boolean",
             ColumnType::Integer => "an integer",
@@ -272,7 +321,9 @@ fn position(
     name: Text<'_>,
 ) -> Result<Option<usize>, Malformed> {
     for (at, member) in members.iter().take(COMPARED_NAMES_MAX).enumerate() {
-        if name.is(&member.name)? {
+        if let Some(own) = member.json_name()
+            && name.is(own)?
+        {
             return Ok(Some(at));
         }
     }
@@ -286,7 +337,7 @@ fn position(
 fn read_cell(
     json: &mut Scanner<'_>,
     column_type: ColumnType,
-    needs_plain_integers: bool,
+    rules: Rules,
     texts: &mut Vec<u8>,
 ) -> Result<Cell, Malformed> {
     if column_type == ColumnType::Json {
@@ -304,7 +355,8 @@ fn read_cell(
     {
         return Ok(Cell::Integer(integer));
     }
-    Ok(match (json.value()?, column_type) {
+    let value = json.value()?;
+    let cell = match (value, column_type) {
         (Value::Null, _) => Cell::Null,
         (Value::Boolean(value), ColumnType::Boolean) => Cell::Boolean(value),
         // Nothing is lost, and a column that is retyped to text keeps its rows.
@@ -312,7 +364,7 @@ fn read_cell(
         (Value::Number(number), ColumnType::Text) => keep(texts, number.text()),
         (Value::Boolean(_), _) => Cell::Misfit("a boolean"),
         (Value::Number(number), ColumnType::Integer)
-            if needs_plain_integers && !number.is_integer() =>
+            if rules.needs_plain_integers && !number.is_integer() =>
         {
             Cell::Misfit("a number with a fraction or exponent")
         }
@@ -340,7 +392,11 @@ fn read_cell(
         (Value::Text(_), _) => Cell::Misfit("text"),
         (Value::Array, _) => Cell::Misfit("an array"),
         (Value::Object, _) => Cell::Misfit("an object"),
-    })
+    };
+    if let (Cell::Misfit(_), Value::Text(text), true) = (&cell, value, rules.is_typed) {
+        return Ok(extreme(&text.unescaped()?, column_type).unwrap_or(cell));
+    }
+    Ok(cell)
 }
 
 fn read_decimal(text: &str, decimal: DecimalType) -> Cell {
@@ -393,7 +449,7 @@ mod tests {
         reader.read(row).expect("fits");
         assert_eq!([399, 100, 31, 32].map(|at| reader.cell(at)), [1, 3, 4, 5].map(Cell::Integer));
         reader.truncate(100);
-        reader.push("other", ColumnType::Integer);
+        reader.push("other", ColumnType::Integer, None);
         reader.read(row).expect("fits");
         assert_eq!(reader.cell(100), Cell::Integer(2));
     }

@@ -144,7 +144,7 @@ pub(crate) fn install_drafts(
     Ok(())
 }
 
-fn record_name(table: TableId) -> Vec<u8> {
+pub(crate) fn record_name(table: TableId) -> Vec<u8> {
     [RULES, &table.get().to_be_bytes()].concat()
 }
 

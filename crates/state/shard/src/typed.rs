@@ -9,11 +9,14 @@
 //! ```
 
 mod codec;
+mod guards;
 mod import;
 mod members;
+mod plan;
+mod presenters;
 mod spelling;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +31,7 @@ use bytes::Bytes;
 
 pub use self::codec::RowCodec;
 pub use self::import::{CompleteRow, IdentityValue, RowCompleter};
+pub use self::presenters::{Shown, decided_in, may_be_typed, shown_in, shown_within};
 pub use self::spelling::Spelling;
 use crate::schema_rules;
 use crate::service::WriteError;
@@ -108,7 +112,7 @@ impl Enforcer {
         self.codec(table).filter(|codec| codec.schema().has_uniques())
     }
 
-    /// Checks the rows of a write, regardless of its guards, and applies the rewrite in progress.
+    /// Checks the rows of a write, regardless of its guards, and gives them their stored form.
     ///
     /// # Errors
     /// The first violation.
@@ -125,7 +129,7 @@ impl Enforcer {
             KvWrite::Put { table, key, value, .. }
             | KvWrite::CompareAndSet { table, key, new: Some(value), .. } => {
                 if let Some(codec) = self.codec(table.id)
-                    && let Some(rewritten) = codec.admit(key, value)?
+                    && let Some(rewritten) = codec.admit_sent(key, value)?
                 {
                     *value = rewritten.into();
                 }

@@ -145,6 +145,9 @@ fn write(out: &mut Vec<u8>, column: &mut Surveyed, field: Field<'_>) -> Result<b
         out.extend_from_slice(field.text.as_bytes());
         return Ok(true);
     }
+    if column.rule.as_ref().is_some_and(|rule| rule.is_extreme(field.text)) {
+        return Ok(write_json(out, ColumnType::Text, field.text));
+    }
     column.check_placeholder(field.text)?;
     if column.is_verbatim() {
         return Ok(write_json(out, column.column_type, field.text));

@@ -26,7 +26,8 @@ impl Specials {
             let is_kept = matches!(schema.type_in_table(stored.get(at)?), Some(Text | Json));
             // An export has the dates that its table had.
             let is_date = matches!(column.column_type, Date | Timestamp) && !schema.is_export;
-            (!is_kept && (is_date || column.column_type == Float)).then(|| (at, column.clone()))
+            let is_finite = column.column_type == Float && !schema.is_typed;
+            (!is_kept && (is_date || is_finite)).then(|| (at, column.clone()))
         });
         Self { checked: checked.collect(), nulls: schema.nulls.clone() }
     }

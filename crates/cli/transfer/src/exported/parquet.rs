@@ -147,8 +147,13 @@ impl Layout {
                     (Cell::Integer(micros), ColumnType::Timestamp) => CALENDAR.contains(micros),
                     _ => true,
                 });
-                let spelled = member.filter(|_| self.is_typed && *column_type == ColumnType::Text);
-                let cell = cell.or_else(|| Some(Cell::Text(spelled?.get().into())));
+                let spelled = member.filter(|_| self.is_typed).map(RawValue::get);
+                let cell = cell.or_else(|| match column_type {
+                    ColumnType::Text => Some(Cell::Text(spelled?.into())),
+                    // NaN and the infinities are strings.
+                    ColumnType::Float => spelled?.trim_matches('"').parse().ok().map(Cell::Float),
+                    _ => None,
+                });
                 is_irregular |= cell.is_none();
                 is_inexact |= member.is_none_or(|it| loses_detail(it.get(), *column_type));
                 cell.unwrap_or_default()

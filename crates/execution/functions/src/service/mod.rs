@@ -70,7 +70,7 @@ impl FunctionService {
             Err(error) => return Ok(Reply::Failed(error.to_string())),
         };
         let now = context.transaction.timestamp();
-        let mut work = CallRows::within(context.transaction, call.place()?, level);
+        let mut work = CallRows::within(context.transaction, call.place()?, level)?;
         let written = module.write(&call.function.limits, &mut work, &call.input(now));
         if let Some(error) = work.into_failure() {
             return Err(error.into());

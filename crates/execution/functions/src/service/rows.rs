@@ -2,8 +2,11 @@
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use breccia_ring::{slot_of, slot_of_prefix};
+use breccia_shard::ReadError;
+use breccia_shard::typed::{Shown, decided_in, shown_within};
 use breccia_shard::upgrade::level_of;
 use breccia_store::{Reader, ScanRange, StoreError, TableReader, Transaction};
 use breccia_types::limits::KEY_BYTES_MAX;
@@ -83,6 +86,7 @@ pub(super) struct CallRows<'s, 't> {
     source: Source<'s, 't>,
     place: Place<'s>,
     level: Level,
+    shown: Option<Arc<Shown>>,
     failure: Option<StoreError>,
 }
 
@@ -97,18 +101,28 @@ impl<'s, 't> CallRows<'s, 't> {
         shard: &'s dyn Reader,
         now: Timestamp,
         place: Place<'s>,
-    ) -> Result<Self, StoreError> {
+    ) -> Result<Self, ReadError> {
         let source = Source::Snapshot(TableReader::new(shard, place.table.view(), now));
-        Ok(Self { source, place, level: level_of(shard)?, failure: None })
+        let shown = decided_in(shard, place.table.to_ref())?;
+        Ok(Self { source, place, level: level_of(shard)?, shown, failure: None })
     }
 
     /// For a write function: the shard with everything that was written before it.
-    pub(super) const fn within(
+    pub(super) fn within(
         transaction: &'s Transaction<'t>,
         place: Place<'s>,
         level: Level,
-    ) -> Self {
-        Self { source: Source::Transaction(transaction), place, level, failure: None }
+    ) -> Result<Self, StoreError> {
+        let shown = shown_within(transaction, place.table.id)?;
+        Ok(Self { source: Source::Transaction(transaction), place, level, shown, failure: None })
+    }
+
+    /// Returns a stored value as functions see it.
+    fn show<'v>(&self, key: &[u8], value: &'v [u8]) -> Result<Cow<'v, [u8]>, FunctionError> {
+        let Some(shown) = &self.shown else {
+            return presented(&self.place.table.options.kind, value);
+        };
+        shown.value(key, value).map_err(|it| FunctionError::Storage { reason: it.to_string() })
     }
 
     /// Why the shard could not be read, if that happened.
@@ -132,7 +146,8 @@ impl Shard for CallRows<'_, '_> {
             }
         };
         let found = found.map_err(|error| self.broken(error))?;
-        found.map(|value| own(&table.options.kind, value)).transpose()
+        let Some(value) = found else { return Ok(None) };
+        Ok(Some(owned(self.show(key, &value)?, &value)))
     }
 
     fn scan(
@@ -142,7 +157,7 @@ impl Shard for CallRows<'_, '_> {
         visit: &mut Visit<'_>,
     ) -> Result<(), FunctionError> {
         let (table, mut end) = (self.place.table, Ok(()));
-        let mut step = |key: &[u8], value: &[u8]| match presented(&table.options.kind, value) {
+        let mut step = |key: &[u8], value: &[u8]| match self.show(key, value) {
             Ok(value) => visit(key, &value),
             Err(error) => {
                 end = Err(error);
@@ -167,8 +182,8 @@ impl Shard for CallRows<'_, '_> {
         match kind {
             TableKind::Monoid(monoid) if self.level >= Level::BIT_OPERATIONS => {
                 // An invalid operand fails the call when it ends.
-                let state = monoid.parse_operand(value);
-                state.map_or_else(|_| Ok(value.clone()), |state| own(kind, state.into()))
+                let Ok(state) = monoid.parse_operand(value) else { return Ok(value.clone()) };
+                Ok(presented(kind, &state)?.into_owned().into())
             }
             _ => Ok(value.clone()),
         }
@@ -183,9 +198,9 @@ impl Shard for CallRows<'_, '_> {
     }
 }
 
-fn own(kind: &TableKind, value: Bytes) -> Result<Bytes, FunctionError> {
-    match presented(kind, &value)? {
-        Cow::Borrowed(_) => Ok(value),
-        Cow::Owned(presented) => Ok(presented.into()),
+fn owned(shown: Cow<'_, [u8]>, stored: &Bytes) -> Bytes {
+    match shown {
+        Cow::Borrowed(_) => stored.clone(),
+        Cow::Owned(shown) => shown.into(),
     }
 }

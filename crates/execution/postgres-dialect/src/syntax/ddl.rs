@@ -302,26 +302,25 @@ fn drop_behavior(parser: &mut Parser<'_>) {
 }
 
 fn hint(parser: &mut Parser<'_>, tag: &'static str, flags: &[&str]) -> Result<Statement> {
-    if parser.peek() == "(" {
-        parser.enclosed_list(hint_option)?;
+    let options = if parser.peek() == "(" {
+        parser.enclosed_list(hint_option)?.into_iter().flatten().collect()
     } else {
-        for flag in flags {
-            parser.eat(flag);
-        }
-    }
+        Vec::from_iter(flags.iter().filter(|flag| parser.eat(flag)).map(|flag| (*flag).to_owned()))
+    };
+    let is_full = tag == "VACUUM" && options.iter().any(|option| option == "full");
     let targets = if parser.token().is_some() { parser.list(hint_target)? } else { Vec::new() };
-    Ok(Statement::Hint { tag, targets })
+    Ok(Statement::Hint { tag, is_full, targets })
 }
 
-fn hint_option(parser: &mut Parser<'_>) -> Result<()> {
+/// Returns the name of an option, unless it is turned off.
+fn hint_option(parser: &mut Parser<'_>) -> Result<Option<String>> {
     let name = parser.label()?;
     if HINT_OPTIONS.split(',').all(|known| known != name) {
         return Err(syntax_error(format!("unrecognized option \"{name}\"")));
     }
-    if !matches!(parser.peek(), "," | ")") {
-        option_value(parser)?;
-    }
-    Ok(())
+    let is_off = !matches!(parser.peek(), "," | ")")
+        && matches!(&*option_value(parser)?.to_lowercase(), "false" | "off" | "0");
+    Ok((!is_off).then_some(name))
 }
 
 fn hint_target(parser: &mut Parser<'_>) -> Result<Target> {

@@ -11,9 +11,6 @@ use crate::translate::folded;
 use crate::tree::{Expr, ExprKind};
 use crate::{Environment, Scope, evaluate};
 
-/// The room that is reserved for each member of a new row.
-const MEMBER_BYTES: usize = 24;
-
 /// The way to build a table's rows from the values of some of its columns.
 #[derive(Debug)]
 pub struct Layout {
@@ -39,7 +36,7 @@ struct Omitted {
 pub struct NewRow {
     /// The key.
     pub key: Bytes,
-    /// The JSON object.
+    /// The value.
     pub value: Bytes,
 }
 
@@ -142,10 +139,10 @@ impl Layout {
             _ => self.keys.of_row(values),
         };
         let known_key = key.as_ref().map(String::as_bytes).unwrap_or_default();
-        let mut value = String::with_capacity(MEMBER_BYTES * values.len());
-        self.schema
+        let value = self
+            .schema
             .check_row(known_key, values)
-            .and_then(|()| self.encoder.encode(values, &mut value))
+            .and_then(|()| self.encoder.encode(values))
             .map_err(|error| self.in_row(error, known_key))?;
         let key = key.map_err(|error| error.with_table(&self.table))?;
         Ok(NewRow { key: key.into(), value: value.into() })

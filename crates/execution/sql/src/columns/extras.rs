@@ -6,7 +6,6 @@ use breccia_shard::reduce::{ReduceError, Rows};
 use breccia_store::{Segment, SegmentScan};
 use breccia_types::Column as Declared;
 
-use super::cache_name;
 use super::column::Column;
 use crate::decode::Decoder;
 use crate::relation::Source;
@@ -42,16 +41,19 @@ pub(super) struct Extras {
 impl Extras {
     /// Columns that a later query may need. Long texts are left out.
     pub(super) fn guessed<'c>(
-        rows: &Rows<'_>,
+        decoder: &Decoder,
         columns: impl Iterator<Item = &'c Declared>,
     ) -> Self {
         let row_bytes_max = GUESSED_ROW_BYTES_MAX;
-        Self { row_bytes_max, ..Self::wanted(rows, columns.take(GUESSED_MAX)) }
+        Self { row_bytes_max, ..Self::wanted(decoder, columns.take(GUESSED_MAX)) }
     }
 
     /// Columns that are cached whatever their size.
-    pub(super) fn wanted<'c>(rows: &Rows<'_>, columns: impl Iterator<Item = &'c Declared>) -> Self {
-        let named = |it: &Declared| (it.clone(), cache_name(rows, &Source::Member(it.clone())));
+    pub(super) fn wanted<'c>(
+        decoder: &Decoder,
+        columns: impl Iterator<Item = &'c Declared>,
+    ) -> Self {
+        let named = |it: &Declared| (it.clone(), decoder.cache_name(&Source::Member(it.clone())));
         Self { columns: columns.map(named).collect(), row_bytes_max: u64::MAX, cached_bytes: 0 }
     }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use breccia_node::Node;
 use breccia_shard::reduce::{Reduce, ReduceError, Rows};
+use breccia_shard::schema_rules::schema_in;
 use breccia_types::reduce::Scope;
 use breccia_types::wire::DecodeError;
 use breccia_types::{Column, ReductionId, RequestError, ShardId, Table};
@@ -142,8 +143,10 @@ impl Reduce for Rebuild {
     }
 
     fn partial(&self, rows: &mut Rows<'_>) -> Result<Progress, ReduceError> {
-        let (mut extras, began) = (Extras::wanted(rows, self.columns.iter()), Instant::now());
-        let mut decoder = Decoder::without_columns(rows.table().id, rows.form().cloned());
+        let table = rows.table().id;
+        let typed = schema_in(rows.shard().0, table)?;
+        let mut decoder = Decoder::without_columns(table, typed, rows.form().cloned());
+        let (mut extras, began) = (Extras::wanted(&decoder, self.columns.iter()), Instant::now());
         let (mut segments, mut after) = (rows.segments(), None);
         while after.is_none() && !segments.is_over() {
             let segment = match extras.are_missing(&segments) {

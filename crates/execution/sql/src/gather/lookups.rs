@@ -30,7 +30,7 @@ impl Gatherer {
             && plan.scan.view == View::Present
             && plan.scan.has_plain_keys()
             && !plan.keys.are_single_keys();
-        let indexes = may_look_up.then(|| self.node.catalog().indexes_of(table.id))?;
+        let indexes = may_look_up.then(|| self.node.catalog().searchable_indexes(table.id))?;
         let conditions = conditions(plan, sieves, &indexes);
         let by_key = conditions.iter().find_map(|condition| self.by_key(stage, plan, condition));
         by_key.or_else(|| {

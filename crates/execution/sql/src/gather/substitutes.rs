@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use breccia_shard::reduce::Misfit;
-use breccia_shard::typed::RowCodec;
 use breccia_store::RowRef;
 use breccia_types::kv::Row;
 use datafusion::arrow::array::RecordBatch;
@@ -25,7 +24,6 @@ use crate::overlay::{Overlay, substitutes};
 use crate::postgres::raised;
 use crate::relation::Scan;
 use crate::stage::Stage;
-use crate::typed::needs_rewrite;
 
 /// The rows that replace the hidden keys of a stage.
 pub(crate) struct Substitutes {
@@ -109,9 +107,8 @@ impl Origin for Arc<Substitutes> {
         context: &Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
         let limits = (batch_rows(context), PAGE_BYTES_MIN);
-        let mut decoder = Decoder::new(&self.scan, None, Arc::clone(schema), limits);
-        let changing = self.scan.typed.clone().filter(|it| needs_rewrite(it, &self.scan.sources));
-        decoder.rewriter = changing.map(RowCodec::new);
+        let typed = self.scan.typed.clone();
+        let mut decoder = Decoder::new(&self.scan, typed, None, Arc::clone(schema), limits);
         let this = Arc::clone(self);
         let mut next = 0;
         let batches = std::iter::from_fn(move || this.batch(&mut decoder, &mut next).transpose());

@@ -151,9 +151,7 @@ impl Prepared {
             pump.count_state();
         }
         let decoder = self.decoder(rows, (batch_rows, batch_bytes))?;
-        // The cache holds the columns of the rows as they are stored.
-        let needs_rows =
-            is_short || page_bytes < SEGMENTED_PAGE_BYTES_MIN || decoder.rewriter.is_some();
+        let needs_rows = is_short || page_bytes < SEGMENTED_PAGE_BYTES_MIN || decoder.rewrites();
         let (sieves, pause_at, resumed) =
             (&wanted.sieves, wanted.pause_at, wanted.resumed.as_ref());
         let feeding = Feeding { decoder, pump, sieves, bytes_max, pause_at, resumed };
@@ -190,7 +188,7 @@ impl Prepared {
             (self.decoder(rows, (batch_rows, BATCH_BYTES))?, Sample::default());
         let all = self.ranges(rows);
         match found.unwrap_or(&all) {
-            [range] if self.may_use_segments() && found.is_none() && decoder.rewriter.is_none() => {
+            [range] if self.may_use_segments() && found.is_none() && !decoder.rewrites() => {
                 rows.set_keys(range);
                 let mut columns = Columns::new(rows, &self.stage, decoder, sieves);
                 for number in (1..=u32::MAX).take_while(|_| Instant::now() < until) {
@@ -233,9 +231,8 @@ impl Prepared {
         batch_limits: (usize, usize),
     ) -> Result<Decoder, ReduceError> {
         let scan = &self.stage.scan;
-        let mut decoder =
-            Decoder::new(scan, rows.form().cloned(), self.stage.scanned(), batch_limits);
-        decoder.rewriter = typed::rewriter(scan, rows)?;
+        let (typed, form) = (typed::installed(scan, rows)?, rows.form().cloned());
+        let mut decoder = Decoder::new(scan, typed, form, self.stage.scanned(), batch_limits);
         decoder.stage = Some(self.stage.clone());
         Ok(decoder)
     }

@@ -8,7 +8,8 @@ use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::ddl::SchemaChange;
 use breccia_postgres_values::{Error, SqlState};
 use breccia_schema::{Key, Schema};
-use breccia_types::{Right, Table};
+use breccia_types::table::live_name;
+use breccia_types::{Right, Table, TableId};
 
 use super::{Failure, rejected_or_unknown};
 use crate::{Request, Statements};
@@ -38,6 +39,32 @@ impl Statements {
             *name = key_name;
         }
         self.change_schema(&table, None, schema, request).await
+    }
+
+    /// Rewrites the rows of typed tables, which removes the values of dropped columns. Without a list,
+    /// this covers the tables that the user may manage.
+    pub(super) async fn pack_tables(
+        &self,
+        listed: &[TableId],
+        request: Request<'_>,
+    ) -> Result<(), Failure> {
+        let user = self.node.access().signed_in();
+        for table in self.node.tables().await? {
+            let is_managed = || {
+                user.as_ref().is_none_or(|it| it.prefixes(Right::Manage, &table.name).contains(&""))
+            };
+            let is_implied = listed.is_empty() && live_name(&table.name).is_none() && is_managed();
+            if !is_implied && !listed.contains(&table.id) {
+                continue;
+            }
+            self.await_settled(table.id, request).await?;
+            if let Some(schema) = self.node.catalog().schema_of(table.id) {
+                self.change_schema(&table, Some(schema.revision), schema.packing()?, request)
+                    .await?;
+            }
+        }
+        self.sql.forget_statistics(listed);
+        Ok(())
     }
 
     pub(super) async fn set_feed(

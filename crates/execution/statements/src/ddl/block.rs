@@ -44,6 +44,7 @@ impl Block<'_> {
                 statements.node.access().check_right_on(Right::Read, &table.name)?;
                 return Err(needs_autocommit("converting a table"));
             }
+            Action::Pack(_) => return Err(needs_autocommit("VACUUM")),
             Action::SetFeed { .. } => return Err(needs_autocommit("changing a table's feed")),
             Action::CreateTable(table) => count = self.create(&mut view, *table).await?,
             Action::DropTables(names) => {

@@ -35,29 +35,30 @@ impl Block<'_> {
         let target = if rekeys || adds_constraint { schema.advanced() } else { schema };
         let tables = self.transaction.tables();
         self.check_identities(&table, before, &target)?;
-        // The shards would compute the entries of an index from the old names.
+        let converts = !target.rewrites().is_empty();
+        // The shards would compute the entries of an index with the old types.
         let is_indexed = !self.statements.node.catalog().indexes_of(table.id).is_empty();
-        if self.transaction.is_unused(table.id)
-            && !rekeys
-            && !(is_indexed && !target.rewrites().is_empty())
-        {
-            let draft = before.drafted_without_rows(&target, rand::random());
-            return Ok(tables.draft(view, &table, Arc::new(draft))?);
+        let draft = Arc::new(before.drafted(&target, rand::random()));
+        if self.transaction.is_unused(table.id) && !rekeys && !(is_indexed && converts) {
+            return Ok(tables.draft(view, &table, draft)?);
         }
         self.transaction.spill_before_alter(&table, self.request).await?;
-        let Some(draft) = before.drafted(&target, rand::random()).filter(|_| !rekeys) else {
+        if rekeys || converts {
             if !rekeys {
                 self.check_convertible(&table)?;
             }
             let copying = self.copy(view, &table, (before, &target), partition).await;
             return copying.map_err(|failure| untruncated(failure, truncates));
-        };
-        let draft = Arc::new(draft);
+        }
         tables.draft(view, &table, Arc::clone(&draft))?;
-        // A rewrite cannot fail, so it must not meet a row that has never fitted the schema.
-        let is_doubtful = !target.rewrites().is_empty()
-            && self.statements.node.typed_tables().is_unverified(table.id);
-        if adds_constraint || is_doubtful {
+        // The new column must not get the values of a lost one that had its id.
+        if target.last_column_id > before.last_column_id
+            && self.statements.node.typed_tables().may_have_lost_columns(table.id)
+        {
+            self.freeze(view, &table).await?;
+            self.verify(&table, before, Arc::clone(before)).await?;
+        }
+        if adds_constraint {
             self.freeze(view, &table).await?;
             self.verify(&table, before, draft).await
         } else if self.transaction.is_private(table.id) {
@@ -163,9 +164,7 @@ impl Block<'_> {
     fn check_convertible(&self, table: &Table) -> Result<()> {
         let is_fed = self.statements.node.typed_tables().has_feed(table.id);
         if is_fed || table.options.kind == TableKind::Versioned {
-            return Err(needs_autocommit(
-                "converting a column or reusing its name in a table with versions or a feed",
-            ));
+            return Err(needs_autocommit("converting a column of a table with versions or a feed"));
         }
         Ok(())
     }
@@ -182,9 +181,7 @@ impl Block<'_> {
         let stored = self.stored_rows(table);
         let rows = self.statements.converted_rows(stored, (before, target), self.request)?;
         if !self.transaction.is_private(table.id) {
-            let unchanged = Schema { change: None, ..Schema::clone(before) };
-            let draft = before.drafted(&unchanged, rand::random()).ok_or(Failure::Outdated)?;
-            tables.draft(view, table, Arc::new(draft))?;
+            tables.draft(view, table, Arc::new(before.drafted(before, rand::random())))?;
             self.freeze(view, table).await?;
         }
         let schema = before.copied(target);

@@ -64,7 +64,11 @@ impl Statements {
     }
 
     /// Waits until a table has neither a draft nor a rewrite. Returns whether it had one.
-    async fn await_settled(&self, table: TableId, request: Request<'_>) -> Result<bool, Error> {
+    pub(super) async fn await_settled(
+        &self,
+        table: TableId,
+        request: Request<'_>,
+    ) -> Result<bool, Error> {
         let tables = self.node.typed_tables();
         if tables.await_settled(table, Duration::ZERO).await {
             return Ok(false);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use breccia_node::{Consistency, Node};
 use breccia_postgres_values::{Context, Error, Result, Value, cast};
 use breccia_resources::memory::Reservation;
-use breccia_schema::{Column, Rewrite, Schema};
+use breccia_schema::{Column, Schema};
 use breccia_shard::typed::RowCodec;
 use breccia_types::kv::{Expiry, Row, Scan};
 use breccia_types::{Right, Table, TableKind};
@@ -88,7 +88,7 @@ impl Statements {
         }
         self.node.access().check_right_on(Right::Read, name)?;
         self.node.access().check_right_on(Right::Write, name)?;
-        let columns = target.columns.iter().map(|it| Ok((it.clone(), origin(it, before, target)?)));
+        let columns = target.columns.iter().map(|it| Ok((it.clone(), origin(it, before)?)));
         let converter = Converter {
             codec: RowCodec::named(name, Arc::clone(before)),
             columns: columns.collect::<Result<_>>()?,
@@ -104,17 +104,13 @@ impl Statements {
     }
 }
 
-fn origin(column: &Column, before: &Schema, target: &Schema) -> Result<Origin> {
+fn origin(column: &Column, before: &Schema) -> Result<Origin> {
     if let Some((position, old)) =
         before.position_of(column.id).zip(before.column_with_id(column.id))
     {
         return Ok(Origin::Column(position, old.clone()));
     }
-    let fill = target.rewrites().iter().find_map(|rewrite| match rewrite {
-        Rewrite::Fill { column: id, json } if *id == column.id => Some(json.as_str()),
-        _ => None,
-    });
-    column.decode(fill.unwrap_or("null")).map(Origin::Constant)
+    column.decode(column.lineage.fill().unwrap_or("null")).map(Origin::Constant)
 }
 
 impl Converter {

@@ -10,7 +10,7 @@ use breccia_types::{Table, TableKind};
 
 use super::{Search, WINDOW_MIN};
 use crate::reader::HeldRow;
-use crate::write::bytes_of;
+use crate::write::{RowDecoder, bytes_of};
 
 /// The most rows of a result that are reused.
 const ROWS_MAX: usize = 16;
@@ -46,8 +46,10 @@ impl Search<'_> {
         for (at, (table, locked)) in self.tables.iter().zip(&self.query.locking.tables).enumerate()
         {
             let revision @ Some(_) = self.reusable_revision(table, locked) else { continue };
+            let mut decoder = RowDecoder::new(&locked.table);
             for candidate in candidates {
-                let value = Some(bytes_of(candidate.get(self.query.width + 2 * at + 1))?);
+                let shown = bytes_of(candidate.get(self.query.width + 2 * at + 1))?;
+                let value = Some(decoder.stored_form(shown));
                 let key = self.key_of(candidate, at)?;
                 held.push(HeldRow { table: table.id, key, row: BufferedRow { value, revision } });
             }

@@ -3,10 +3,10 @@
 use breccia_node::LockOptions;
 use breccia_reader::overlay::{BufferedRow, Overlay};
 use breccia_schema::UniqueValue;
-use breccia_shard::edits::{Editor, Effect, LastAction, check_returned};
+use breccia_shard::edits::{Editor, Effect, LastAction, check_returned, has_guarded_value};
 use breccia_shard::typed::RowCodec;
 use breccia_types::RequestError;
-use breccia_types::edit::{Changed, Edit, Guard, IfAbsent, Report};
+use breccia_types::edit::{Changed, Edit, IfAbsent, Report};
 use breccia_types::kv::{Expiry, Row};
 use bytes::Bytes;
 
@@ -133,7 +133,7 @@ impl Trial {
     }
 
     fn effect(&mut self, edit: &Edit, old: Option<&Bytes>) -> Result<Effect, RequestError> {
-        if matches!(&edit.guard, Guard::Value(expected) if expected.as_ref() != old) {
+        if !has_guarded_value(self.codec.as_mut(), edit, old) {
             return Err(RequestError::GuardFailed { index: self.index as usize });
         }
         if let Some(action) = self.last_action.advance(edit) {

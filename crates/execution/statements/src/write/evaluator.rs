@@ -35,7 +35,7 @@ impl RowEvaluator for PassEvaluator {
                 columns.resize(input.position, Value::Null);
                 columns.push(match row.values.get(input.position) {
                     Some(value) => value.clone(),
-                    None => reader.read(row.key, row.stored)?,
+                    None => reader.read(row.key, row.value)?,
                 });
             }
             meter::run(Box::new(grant), || computation.apply(&columns))?

@@ -190,6 +190,7 @@ impl Execution<'_> {
         let rows = Vec::from_iter(old.map(|old| (old.key.clone(), mode)));
         let locked = self.lock_chunk(transaction, &rows).await?;
         let mut screened = Vec::with_capacity(matches.len());
+        let mut decoder = self.decoder();
         for (found, locked) in matches.into_iter().zip(locked) {
             let Some(old) = &found.old else { continue };
             if transaction.has_written_since(chunk.mark, self.table.id, &old.key, &locked) {
@@ -201,7 +202,9 @@ impl Execution<'_> {
             match (locked.row, &chunk.outdated) {
                 _ if is_final => screened.push(found),
                 (None, _) => {}
-                (Some(row), Some(outdated)) if row.value != old.value => {
+                (Some(row), Some(outdated))
+                    if !decoder.has_value(&self.table, &row, &old.value) =>
+                {
                     outdated.lock().push(row.key)
                 }
                 (Some(_), _) => screened.push(found),

@@ -92,6 +92,7 @@ impl Execution<'_> {
             || matches!(self.table.options.kind, TableKind::Monoid(_))
             || self.write.table.schema.as_ref().is_some_and(|it| !it.rewrites().is_empty());
         let mut guarded = Guarded::start(self).await?;
+        let mut decoder = self.decoder();
         let mut seen = HashSet::new();
         let mut batches = self.matches(&modify.query).await?;
         while let Some(rows) = batches.try_next().await? {
@@ -99,8 +100,8 @@ impl Execution<'_> {
             for row in rows {
                 let mut values = row.into_iter();
                 let key = bytes_of(values.next().as_ref())?;
-                let value = bytes_of(values.next().as_ref())?;
                 if seen.insert(key.clone()) {
+                    let value = decoder.stored_form(bytes_of(values.next().as_ref())?);
                     let old = Row { key, value, expires_at: None, version: None };
                     matches.push(Match::of(old, values.collect()));
                 }
@@ -124,9 +125,8 @@ impl Execution<'_> {
         let stored = self.stored_rows(&keys).await?;
         let mut decoder = self.decoder();
         for (shown, stored) in shown.into_iter().zip(stored) {
-            let Some(stored) = stored else { continue };
-            if stored.value == shown.value
-                || decoder.converted(&self.table, &stored)?.is_some_and(|it| it == shown.value)
+            if let Some(stored) =
+                stored.filter(|it| decoder.has_value(&self.table, it, &shown.value))
             {
                 *shown = stored;
             }

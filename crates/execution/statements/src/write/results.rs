@@ -5,15 +5,15 @@ use std::sync::Arc;
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::write::{Formula, Outcome, Written};
 use breccia_postgres_values::{Error, Result, SqlState, Value, meter};
-use breccia_schema::error_of;
+use breccia_schema::{PackedRow, error_of};
 use breccia_shard::typed::RowCodec;
 use breccia_types::Table;
 use breccia_types::edit::{Changed, Edited};
 use breccia_types::kv::Row;
+use bytes::Bytes;
 use futures::TryStreamExt;
 
 use super::Execution;
-use crate::errors::definite;
 use crate::queries::row_bytes;
 
 /// The memory of the values that one statement returns.
@@ -45,18 +45,24 @@ impl RowDecoder {
         Ok(row)
     }
 
-    /// Whether a query shows this `_value` for a row, although it is not the stored one.
-    pub(crate) fn shows(&mut self, table: &Table, row: &Row, value: &[u8]) -> bool {
-        self.converted(table, row).is_ok_and(|converted| converted.is_some_and(|it| it == value))
+    /// Returns a stored form of the row for which a query has shown this `_value`.
+    pub(crate) fn stored_form(&mut self, shown: Bytes) -> Bytes {
+        let packed = self.0.as_mut().map(|codec| codec.pack_sent(&shown));
+        // A row that does not fit its table is shown as it is stored.
+        packed.filter(|it| it != PackedRow::INVALID).unwrap_or(shown)
     }
 
-    /// Returns the `_value` that a query shows for a row, if that is not the stored one.
-    pub(super) fn converted(&mut self, table: &Table, row: &Row) -> Result<Option<Vec<u8>>> {
-        if let Some(codec) = &mut self.0 {
-            return codec.rewrite(&row.key, &row.value).map_err(|violation| error_of(&violation));
+    /// Whether a row has the value that [`RowDecoder::stored_form`] has returned.
+    pub(crate) fn has_value(&mut self, table: &Table, row: &Row, value: &[u8]) -> bool {
+        if row.value == value {
+            return true;
         }
-        let presented = table.options.kind.presented(&row.value).map_err(definite)?;
-        Ok(presented.map(|json| json.to_string().into_bytes()))
+        let Some(codec) = &mut self.0 else {
+            let presented = table.options.kind.presented(&row.value).unwrap_or_default();
+            return presented.is_some_and(|json| json.to_string().as_bytes() == value);
+        };
+        let rewritten = codec.rewrite(&row.key, &row.value).unwrap_or_default();
+        codec.is_same(rewritten.as_deref().unwrap_or(&row.value), value)
     }
 }
 

@@ -1,14 +1,17 @@
 //! Migrations whose transactions end at each step of their commit, as they do when a node fails.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_node::typed::{BlockTables, TableNames};
 use breccia_node::{Node, RowLocks, TableStep};
-use breccia_schema::{Alteration, Schema};
+use breccia_schema::{Alteration, RowEncoder, Schema, Value};
 use breccia_types::edit::{Action, Edit, IfAbsent};
 use breccia_types::transaction::Step;
 use breccia_types::{RequestError, Table};
+use tokio::time::timeout;
 
 use crate::blocks::client;
 use crate::cluster::{Client, cluster};
@@ -30,7 +33,7 @@ impl Renaming {
         let schema = node.catalog().schema_of(table.id).unwrap();
         let renamed =
             schema.alter(&[Alteration::RenameColumn { from: "n".into(), to: "m".into() }]);
-        let draft = Arc::new(schema.drafted(&renamed.unwrap(), 1).unwrap());
+        let draft = Arc::new(schema.drafted(&renamed.unwrap(), 1));
         let tables = BlockTables::new(node.typed_tables());
         let mut names = TableNames::default();
         let locks = node.transactions().row_locks();
@@ -40,8 +43,7 @@ impl Renaming {
     }
 
     async fn prepare(&self) -> u64 {
-        let written = BTreeSet::from([self.table.id]);
-        let migration = self.tables.migration(&self.names, &written).await.unwrap().unwrap();
+        let migration = self.tables.migration(&self.names).await.unwrap().unwrap();
         let preparing = self.tables.prepare(migration, self.locks.migrator(0), BTreeSet::new());
         preparing.await.unwrap().unwrap()
     }
@@ -50,7 +52,8 @@ impl Renaming {
         let revision = Some(self.draft.revision);
         let action = Action { revision, if_absent: IfAbsent::Insert, ..Action::default() };
         let edit = Edit::new(self.table.to_ref(), "0000000000000000003".into(), Arc::new(action));
-        let step = Step::Edit(Edit { row: r#"{"id":3,"m":30}"#.into(), ..edit });
+        let row = RowEncoder::new(&self.draft).encode(&[Value::Int(3), Value::Int(30)]).unwrap();
+        let step = Step::Edit(Edit { row: row.into(), ..edit });
         vec![TableStep { table: Arc::clone(&self.table), step }]
     }
 
@@ -112,4 +115,15 @@ async fn another_node_finishes_the_migration_of_a_stopped_one() {
         other.run("select sum(m) from t").await.is_ok_and(|sum| sum == "40")
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_get_waits_while_a_migration_is_undecided() {
+    let client = client().await;
+    let renaming = Renaming::draft(&client.node).await;
+    let number = renaming.prepare().await;
+    let mut get = pin!(client.node.get(&renaming.table, b"1"));
+    assert!(timeout(Duration::from_millis(200), &mut get).await.is_err());
+    renaming.tables.finish(&renaming.names, number, None).await;
+    assert_eq!(get.await.unwrap().unwrap().value, r#"{"id":1,"n":10}"#);
 }

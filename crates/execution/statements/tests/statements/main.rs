@@ -6,6 +6,7 @@ mod answers;
 mod blocks;
 mod bounds;
 mod cluster;
+mod columns;
 mod conflicts;
 mod ddl;
 mod explain;

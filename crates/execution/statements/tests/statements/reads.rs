@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use breccia_node::{Credentials, Node};
 use breccia_postgres_dialect::explain::Options;
-use breccia_schema::{Alteration, Change, ColumnId, Rewrite, Schema};
+use breccia_schema::{Alteration, Column, ColumnId, Modifier, Schema, Type};
 use breccia_shard::rules::TableRules;
 use breccia_shard::schema_rules::SchemaRule;
 use breccia_types::kv::{KvWrite, Scan};
@@ -156,15 +156,18 @@ async fn a_shard_reads_under_its_own_schema_or_rejects_the_query() {
     // This query also caches the column.
     assert_eq!(client.answer("select sum(n) from t").await, "1");
 
-    let mut schema = node.catalog().schema_of(table.id).unwrap().advanced();
-    schema.change =
-        Some(Change::Rewrite(vec![Rewrite::Fill { column: ColumnId(3), json: "7".into() }]));
+    let add = |name: &str| {
+        let column = Column::new(ColumnId(0), name, Type::INT4, Modifier::NONE);
+        Alteration::AddColumn { column, fill: Some("7".into()) }
+    };
+    let schema = node.catalog().schema_of(table.id).unwrap().alter(&[add("x")]).unwrap();
     install(node, &table, schema.clone()).await;
-    assert_eq!(client.answer("select sum(n) from t").await, "8");
-    assert_eq!(client.answer("select n from t where a = 1 order by b").await, "1; 7");
+    let values = r#"{"a":1,"b":1,"n":1,"x":7}; {"a":1,"b":2,"x":7}"#;
+    assert_eq!(client.answer("select _value from t where a = 1 order by b").await, values);
+    assert_eq!(client.answer("select sum(n) from t").await, "1");
 
     let rename = Alteration::RenameColumn { from: "n".into(), to: "m".into() };
-    install(node, &table, schema.advanced().alter(&[rename]).unwrap()).await;
+    install(node, &table, schema.alter(&[rename, add("n")]).unwrap()).await;
     assert_eq!(client.answer("select sum(n) from t").await, "error 40001");
     assert_eq!(client.answer("select sum(b) from t").await, "3");
 }

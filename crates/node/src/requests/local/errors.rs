@@ -62,3 +62,7 @@ pub(super) fn splitting() -> LocalError {
 pub(in crate::requests) fn malformed(reason: impl ToString) -> LocalError {
     LocalError::Failed(RequestError::Internal { reason: reason.to_string() })
 }
+
+pub(super) fn migrating() -> LocalError {
+    LocalError::NotNow { reason: "a migration of the table is committing".to_owned() }
+}

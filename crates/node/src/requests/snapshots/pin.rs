@@ -162,7 +162,7 @@ impl Pin {
         let state = self.read();
         let rows = state.read(&self.shard)?.only(read.table.id);
         let reply = kv::read(rows.reader(), state.rows.now(), read);
-        reply.map_err(|error| self.shard.on_read_error(&error))
+        reply.map_err(|error| self.shard.on_failed_read(error))
     }
 
     /// Gives the state exactly the commits before `until`, which must follow all that it has. A

@@ -146,7 +146,8 @@ impl Reads<'_> {
         };
         let retention = Retention::default();
         let table = TableView { id: location.table.id, kind: location.table.kind, retention };
-        let read = read_with_spills(self.spills, &KvRead { table, operation });
+        let is_stored = self.cluster.view.can_pack();
+        let read = read_with_spills(self.spills, &KvRead { table, operation, is_stored });
         // A read waits for pending writes, which is a wait for locks.
         let limit = context::lock_timeout().map(|limit| Instant::now() + limit.max(LOCK_WAIT_MIN));
         let limit = limit.filter(|limit| *limit < self.deadline);

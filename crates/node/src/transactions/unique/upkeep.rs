@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_meta::rules::{PassId, PassOrigin, PassStep, RulesChange};
+use breccia_meta::rules::{PassOrigin, PassStep, RulesChange};
 use breccia_meta::{ClusterState, MetaWrite};
 use breccia_shard::kv;
 use breccia_shard::typed::RowCodec;
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::builds::{TIMEOUT, commit_steps};
 use super::reads::Reads;
-use crate::base::meta::MetaLog;
+use crate::base::meta::{MetaLog, random_pass_id};
 use crate::base::outcome::applied;
 use crate::storage::local::LocalShard;
 use crate::transactions::{NodeCluster, Transactions};
@@ -112,7 +112,7 @@ impl Upkeep {
             );
         }
         let origin = PassOrigin {
-            id: PassId(rand::random::<u32>().into()),
+            id: random_pass_id(),
             statement: None,
             user: String::new(),
             name: table.name.clone(),

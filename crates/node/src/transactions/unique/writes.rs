@@ -3,9 +3,11 @@
 //! Their guards become edits, whose failure leaves the request id unused. The caller then sends the
 //! write to its shard, which computes the usual reply.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use breccia_shard::kv::condition::tag_of;
+use breccia_shard::typed::RowCodec;
 use breccia_types::condition::RowState;
 use breccia_types::edit::{Action, Edit, Edited, Guard, IfPresent, Report};
 use breccia_types::kv::{KvReply, KvWrite};
@@ -42,13 +44,18 @@ impl Transactions<'_> {
         let deadline = context::write_deadline();
         let reads =
             Reads { cluster: &self.handle.cluster, deadline, memory: Some(&memory), spills: &[] };
-        let location = self.unique_table(table)?.rows;
+        let unique = self.unique_table(table)?;
+        let location = unique.rows;
         let mut rows = reads.rows(location, &keys).await?.into_iter();
+        let codec = LazyCell::new(|| RowCodec::new(Arc::clone(&unique.schema)));
         let mut guarded = Vec::with_capacity(writes.len());
         for &write in writes {
             let guard = match write {
                 KvWrite::Conditional { condition, .. } => {
-                    let row = rows.next().flatten();
+                    let (row, mut condition) = (rows.next().flatten(), condition.clone());
+                    if let Some(row) = row.as_ref().filter(|_| condition.has_tags()) {
+                        codec.resolve_condition(&mut condition, location.table.kind, row);
+                    }
                     let tag = row.and_then(|row| tag_of(location.table.kind, &row));
                     let state = tag.map_or(RowState::Absent, |tag| RowState::Present(Some(tag)));
                     condition.holds(state).then(|| tag.map_or(Guard::Value(None), Guard::Tag))
@@ -100,13 +107,16 @@ impl Transactions<'_> {
             ..Action::default()
         });
         let mut steps = Vec::new();
+        let mut codec = None;
         for Guarded { write, guard } in writes {
             let Some(key) = write.key() else { continue };
             if let KvWrite::Conditional { .. } = write {
                 steps.push(Step::Edit(unique.guard(key, guard.clone())));
             }
             if let KvWrite::CompareAndSet { expected, .. } = unconditional(write) {
-                steps.push(Step::Edit(unique.guard(key, Guard::Value(expected.clone()))));
+                let codec = codec.get_or_insert_with(|| RowCodec::new(Arc::clone(&unique.schema)));
+                let expected = expected.as_ref().map(|json| codec.pack_sent(json));
+                steps.push(Step::Edit(unique.guard(key, Guard::Value(expected))));
             }
         }
         for Guarded { write, .. } in writes {

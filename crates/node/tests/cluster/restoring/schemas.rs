@@ -91,7 +91,8 @@ async fn a_backup_during_a_schema_change_restores_whole_tables_and_a_cluster_tha
         // The prepared part keeps the first phase from reaching that row.
         Phased::prepare(&node, transfer(&[Arc::clone(&table), Arc::clone(&table)], &keys, 1)).await;
         let from = node.catalog().schema_of(table.id).expect("is typed");
-        let to = from.alter(alterations).expect("alters");
+        let mut to = from.alter(alterations).expect("alters");
+        to.republish_rows(&from);
         let started = node.passes().start_change(&table, Some(from.revision), to, None).await;
         let Ok(Started::Running(id)) = started else { panic!("{started:?}") };
         passes.push(id);

@@ -148,3 +148,30 @@ async fn a_function_is_deployed_called_and_removed_over_grpc() {
     functions.remove(remove.clone()).await.expect("removes");
     assert_eq!(functions.remove(remove).await.expect_err("gone").code(), Code::NotFound);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn functions_reductions_and_entity_tags_follow_the_columns_of_a_typed_table() {
+    let server = Running::start().await;
+    let run = async |sql: &str| server.post("/v1/statements", &json!({ "sql": sql })).await.ok();
+    run("create table t (id text primary key, n int, secret text)").await;
+    let path = "/v1/tables/t/rows/a";
+    let written = server.put(path, br#"{ "secret": "s", "n": 5, "id": "a" }"#).await;
+    let raw = ("accept", "application/octet-stream");
+    let get = async || server.send("GET", path, &[raw], b"").await;
+    assert_eq!(get().await.headers["etag"], written.headers["etag"]);
+    run("alter table t rename n to m").await;
+    run("alter table t drop secret").await;
+
+    let shown = r#"{"id":"a","m":5}"#;
+    deploy(&server, "lookup", LOOKUP).await;
+    let called = server.post("/v1/tables/t/call/lookup", &json!({"keys": ["a"]})).await.ok();
+    assert_eq!(called["reply"], shown);
+    let sum = json!({"reduction": "sum:i64", "field": "m"});
+    assert_eq!(server.post("/v1/tables/t/reduce", &sum).await.ok()["result"], 5);
+    let read = get().await;
+    assert_eq!(read.text(), shown);
+    for (response, status) in [(&written, 412), (&read, 200)] {
+        let condition = [("if-match", response.headers["etag"].as_str())];
+        assert_eq!(server.send("PUT", path, &condition, br#"{"id":"a"}"#).await.status, status);
+    }
+}

@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! choice   count, (index | flag: typed | runs | flag [limit] ...)
-//! index    id varint | count, (name | column type | flag [former name] ...)
+//! index    id varint | count, (name | column type | flag [former name] | flag [locator] ...)
 //! runs     count, (prefix bytes | count, (lower bytes | upper bytes ...) ...)
 //! limit    rows varint | count, (position varint | flag: descending | flag: nulls first ...)
 //!          | flag: needs ties
 //! ```
 
+use breccia_types::locator::Locator;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{Index, IndexColumn, IndexId};
 
@@ -44,6 +45,7 @@ fn put_index(to: &mut Writer<'_>, index: &Index) {
         to.put_bytes(column.name.as_bytes());
         put_column_type(to, column.column_type);
         to.put_option(column.former_name.as_ref(), |to, name| to.put_bytes(name.as_bytes()));
+        to.put_option(column.locator.as_ref(), |to, locator| locator.put(to));
     });
 }
 
@@ -54,6 +56,7 @@ fn take_index(from: &mut Reader) -> Result<Index, DecodeError> {
             name: from.take_text()?,
             column_type: take_column_type(from)?,
             former_name: from.take_option(Reader::take_text)?,
+            locator: from.take_option(Locator::take)?,
         })
     })?;
     Ok(Index { id, name: String::new(), columns })

@@ -3,11 +3,11 @@
 //! They are part of the table rules and not of a table's options, so a client that rewrites the
 //! columns without knowing of indexes cannot drop one.
 
-use breccia_schema::{Change, Rewrite, Schema, Unique};
+use breccia_schema::{Change, Column, Rewrite, Schema, Unique};
 use breccia_types::index::IndexError;
 use breccia_types::limits::{INDEX_COLUMNS_MAX, INDEXES_MAX, TABLE_INDEXES_MAX};
 use breccia_types::table::{RowKind, staged_name};
-use breccia_types::{ColumnType, Index, IndexColumn, IndexId, Table, TableId, Timestamp};
+use breccia_types::{ColumnType, Index, IndexColumn, IndexId, Level, Table, TableId, Timestamp};
 
 use super::typed::renamed_columns;
 use super::{Changing, RulesRecord};
@@ -187,17 +187,17 @@ impl Changing<'_, '_, '_> {
         staged.map_or(Ok(()), |staged| self.match_indexes(table, &staged))
     }
 
-    /// Has the indexes on renamed columns built again. Rows that were stored under a draft have
-    /// entries for the old names, which they lack.
-    pub(super) fn restart_renamed_indexes(
-        &mut self,
-        table: &Table,
-        old: Option<&Schema>,
-        new: &Schema,
-    ) -> Result<(), MetaError> {
+    /// Has the indexes built again that a table had without a schema, if they may have taken NaN, an
+    /// infinity or a distant date for a misfit.
+    pub(super) fn restart_untyped_indexes(&mut self, table: &Table) -> Result<(), MetaError> {
+        use ColumnType::{Date, Float, Timestamp};
+        if self.records.level()? < Level::SPILLS || self.rules.wanted.typed.contains_key(&table.id)
+        {
+            return Ok(());
+        }
         let mut indexes = self.rules.indexes(table.id).to_vec();
         for index in &mut indexes {
-            if renamed_columns(index, old, Some(new)) != Some(index.column_names()) {
+            if index.columns.iter().any(|it| matches!(it.column_type, Date | Float | Timestamp)) {
                 index.id = next_id(self.records)?;
             }
         }
@@ -234,8 +234,8 @@ impl Changing<'_, '_, '_> {
     }
 
     /// Adapts the indexes of a table to its new schema. An index is disabled while one of its
-    /// columns is being filled or cast, because entries are computed from the stored rows, which
-    /// have two forms. A rename keeps the entries.
+    /// columns is being cast, because entries are computed from the stored rows, which have two
+    /// forms. A rename keeps the entries.
     pub(super) fn follow_schema(
         &mut self,
         table: &Table,
@@ -265,7 +265,8 @@ impl Changing<'_, '_, '_> {
         table: &Table,
         schema: Option<&Schema>,
     ) -> Result<(), MetaError> {
-        let old = self.rules.indexes(table.id).to_vec();
+        let mut old = self.rules.indexes(table.id).to_vec();
+        old.iter_mut().try_for_each(|index| self.locate(&mut index.columns, schema))?;
         let mut indexes = Vec::from_iter(old.iter().filter(|it| !it.is_implied()).cloned());
         if let Some(schema) = schema {
             for unique in &schema.uniques {
@@ -275,6 +276,7 @@ impl Changing<'_, '_, '_> {
                 }
                 let mut columns = typed(table, &names);
                 columns.iter_mut().for_each(|column| follow_rewrites(column, schema));
+                self.locate(&mut columns, Some(schema))?;
                 let id = match old.iter().find(|index| index.columns == columns) {
                     Some(index) => index.id,
                     None => next_id(self.records)?,
@@ -283,6 +285,32 @@ impl Changing<'_, '_, '_> {
                 indexes.push(Index { id, name, columns });
             }
         }
+        self.rules.set_indexes(table, indexes, self.now);
+        Ok(())
+    }
+
+    /// Tells the columns of an index where the rows of a table with this schema have them.
+    fn locate(
+        &self,
+        columns: &mut [IndexColumn],
+        schema: Option<&Schema>,
+    ) -> Result<(), MetaError> {
+        let can_pack = self.records.level()? >= Level::SPILLS;
+        let schema = schema.filter(|schema| can_pack && schema.is_enforced());
+        for indexed in columns {
+            indexed.locator = schema.and_then(|it| it.column(&indexed.name)).map(Column::locator);
+        }
+        Ok(())
+    }
+
+    /// Locates the columns of a table's indexes, which keep their order and their ids.
+    pub(super) fn locate_indexes(
+        &mut self,
+        table: &Table,
+        schema: &Schema,
+    ) -> Result<(), MetaError> {
+        let mut indexes = self.rules.indexes(table.id).to_vec();
+        indexes.iter_mut().try_for_each(|index| self.locate(&mut index.columns, Some(schema)))?;
         self.rules.set_indexes(table, indexes, self.now);
         Ok(())
     }
@@ -310,7 +338,10 @@ impl Changing<'_, '_, '_> {
             name.clone_into(&mut implied.name);
         } else {
             let id = next_id(self.records)?;
-            indexes.push(Index { id, name: name.to_owned(), columns: typed(table, columns) });
+            let mut columns = typed(table, columns);
+            let rule = self.records.schema_rule(table.id)?;
+            self.locate(&mut columns, rule.as_ref().map(|rule| &*rule.schema))?;
+            indexes.push(Index { id, name: name.to_owned(), columns });
         }
         self.rules.set_indexes(table, indexes, self.now);
         Ok(())

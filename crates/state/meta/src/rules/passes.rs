@@ -143,14 +143,8 @@ pub(super) fn apply(
     match step {
         PassStep::Edit { origin, definition } => start_edit(records, origin, definition, now),
         PassStep::Alter { origin, from, mut to } => {
-            // A rewrite cannot fail, so it would pass over rows that do not fit the old schema.
-            if rules.typed.unverified.contains(&origin.table)
-                && work_of(&to) == Some(Work::Rewrite)
-                && let Some(old) = records.schema_rule(origin.table)?
-            {
-                let revision = to.revision;
-                let change = Some(Change::Check { target: to });
-                to = Box::new(Schema { revision, change, ..Schema::clone(&old.schema) });
+            if let Some(old) = records.schema_rule(origin.table)? {
+                to = with_phases(&rules, origin.table, &old.schema, to);
             }
             let work = work_of(&to);
             let revision = Some(to.revision);
@@ -181,6 +175,29 @@ pub(super) fn apply(
             Ok(MetaReply::Done)
         }
     }
+}
+
+/// Adds the phases that a change needs because of the state of its table.
+fn with_phases(
+    rules: &RulesRecord,
+    table: TableId,
+    old: &Schema,
+    mut to: Box<Schema>,
+) -> Box<Schema> {
+    if rules.retention(table).is_some() {
+        to.republish_rows(old);
+    }
+    // A rewrite cannot fail, so it would pass over rows that do not fit the old schema.
+    let needs_check = match work_of(&to) {
+        Some(Work::Rewrite) => rules.typed.unverified.contains(&table),
+        None => to.last_column_id > old.last_column_id && rules.typed.may_have_lost_columns(table),
+        Some(_) => false,
+    };
+    if !needs_check {
+        return to;
+    }
+    let revision = to.revision;
+    Box::new(Schema { revision, change: Some(Change::Check { target: to }), ..old.clone() })
 }
 
 fn start_edit(
@@ -235,7 +252,7 @@ fn finish(
         let table = pass.origin.table;
         rules.typed.unclaimed.retain(|id, since| *id != table || *since >= pass.phase.0);
     } else if pass.kind == PassKind::Check && result.end == PassEnd::Done {
-        rules.typed.unverified.remove(&pass.origin.table);
+        rules.typed.trust(pass.origin.table);
     }
     rules.wanted.passes.remove(&pass.phase);
     rules.revise(now);

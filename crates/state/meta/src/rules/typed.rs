@@ -166,6 +166,9 @@ pub struct TypedRecord {
     /// The tables whose rows no shard has checked since a table restore or a recovery.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) unverified: BTreeSet<TableId>,
+    /// Those among them whose packed rows may have columns that a recovery has lost.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    recovered: BTreeSet<TableId>,
     /// The tables whose unique values may lack entries, with the revision since which they may.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) unclaimed: BTreeMap<TableId, u64>,
@@ -178,10 +181,16 @@ impl TypedRecord {
         self.unclaimed.contains_key(&table)
     }
 
-    /// Whether a table's rows may not fit its schema, since a restore or a recovery.
+    /// Whether a table's rows must be checked before it gets a column, whose id they may have used.
     #[must_use]
-    pub fn is_unverified(&self, table: TableId) -> bool {
-        self.unverified.contains(&table)
+    pub fn may_have_lost_columns(&self, table: TableId) -> bool {
+        self.recovered.contains(&table)
+    }
+
+    /// Records that no row of a table contradicts its schema.
+    pub(super) fn trust(&mut self, table: TableId) {
+        self.unverified.remove(&table);
+        self.recovered.remove(&table);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -255,6 +264,7 @@ impl Changing<'_, '_, '_> {
             table.options = mirrored(table.options, &schema);
             self.records.put_table(&table);
             self.follow_schema(&table, None, &schema)?;
+            self.restart_untyped_indexes(&table)?;
             self.put_schema(name, &table, schema.into())?;
             self.restore_counters(id, &counters)?;
             self.rules.typed.unverified.insert(id);
@@ -310,10 +320,11 @@ impl Changing<'_, '_, '_> {
     pub(super) fn have_same_schema(&self, one: TableId, other: TableId) -> Result<bool, MetaError> {
         Ok(match (self.records.schema_rule(one)?, self.records.schema_rule(other)?) {
             (Some(one), Some(other)) => {
-                one.schema.columns == other.schema.columns
-                    && one.schema.checks == other.schema.checks
-                    && one.schema.uniques == other.schema.uniques
-                    && one.schema.key == other.schema.key
+                let [one, other] = [one, other].map(|rule| rule.schema.renewed());
+                one.columns == other.columns
+                    && one.checks == other.checks
+                    && one.uniques == other.uniques
+                    && one.key == other.key
             }
             (one, other) => one.is_none() && other.is_none(),
         })
@@ -326,6 +337,9 @@ impl Changing<'_, '_, '_> {
         self.rules.typed.unverified = self.rules.wanted.typed.keys().copied().collect();
         for table in self.rules.typed.unverified.clone() {
             self.distrust_entries(table)?;
+            if self.records.level()? >= Level::SPILLS {
+                self.rules.typed.recovered.insert(table);
+            }
         }
         self.skip_identities()
     }
@@ -352,7 +366,7 @@ impl RulesRecord {
         now: Timestamp,
     ) -> Result<(), MetaError> {
         self.typed.restored.remove(&table);
-        self.typed.unverified.remove(&table);
+        self.typed.trust(table);
         self.end_private(table, now);
         self.end_draft(table, now);
         self.keep_counters(records, table)?;

@@ -1,9 +1,7 @@
 //! Typed tables in the catalog, and the installation of their schemas in shards.
 
 use breccia_ring::slot_of;
-use breccia_schema::{
-    Alteration, Column, ColumnId, Identity, IdentityKind, Key, Modifier, Schema, Type,
-};
+use breccia_schema::{Column, ColumnId, Identity, IdentityKind, Key, Modifier, Schema, Type};
 use breccia_store::{Durability, Engine, Reader, ShardBatch, Transaction, key};
 use breccia_types::{Level, Partition, ShardId, TableId, TableOptions, Timestamp};
 
@@ -128,7 +126,20 @@ fn the_records_have_stable_formats_and_end_with_the_last_copy_of_their_table() {
 }
 
 #[test]
-fn the_first_rewrite_after_a_recovery_checks_the_rows_first() {
+fn the_first_rewrite_or_new_column_after_a_recovery_checks_the_rows_first() {
+    use PassKind::{Check, Rewrite};
+    assert_eq!(phases_after_a_recovery(Schema::packing), [Check, Rewrite, Rewrite]);
+    let adding = |old: &Schema| {
+        let column =
+            breccia_schema::Column { name: format!("c{}", old.revision), ..old.columns[0].clone() };
+        let column = breccia_schema::Column { is_not_null: false, identity: None, ..column };
+        old.alter(&[breccia_schema::Alteration::AddColumn { column, fill: None }])
+    };
+    assert_eq!(phases_after_a_recovery(adding), [Check]);
+}
+
+/// Changes a table twice.
+fn phases_after_a_recovery(change: fn(&Schema) -> breccia_schema::Result<Schema>) -> Vec<PassKind> {
     let mut shard = Shard::founded();
     let table = create(&mut shard, "t");
     let now = Timestamp::from_micros(1_000);
@@ -138,9 +149,7 @@ fn the_first_rewrite_after_a_recovery_checks_the_rows_first() {
     let mut phases = Vec::new();
     for id in [1, 2].map(PassId) {
         let old = records.schema_rule(table).expect("reads").expect("exists").schema;
-        let rename =
-            Alteration::RenameColumn { from: old.columns[0].name.clone(), to: format!("c{id}") };
-        let to = Box::new(old.alter(&[rename]).expect("alters"));
+        let to = Box::new(change(&old).expect("is not changing"));
         let origin = PassOrigin { id, statement: None, user: "u".into(), name: "t".into(), table };
         let mut step = PassStep::Alter { origin, from: Some(old.revision), to };
         loop {
@@ -153,7 +162,7 @@ fn the_first_rewrite_after_a_recovery_checks_the_rows_first() {
             step = PassStep::Finish { phase: pass.phase, result };
         }
     }
-    assert_eq!(phases, [PassKind::Check, PassKind::Rewrite, PassKind::Rewrite]);
+    phases
 }
 
 #[test]

@@ -40,6 +40,7 @@ impl Replica {
             name: "n".into(),
             column_type: ColumnType::Integer,
             former_name: None,
+            locator: None,
         }];
         let indexes = vec![Index { id: INDEX, name: "n".into(), columns }];
         let rule = IndexRule { partition: Partition::WholeKey, is_versioned, indexes };

@@ -13,7 +13,7 @@ pub enum Scalar<'v> {
     Boolean(bool),
     /// An integer.
     Integer(i64),
-    /// A floating-point number. In a row, it is always finite.
+    /// A floating-point number.
     Float(#[serde(with = "as_bits")] f64),
     /// A timestamp, in microseconds since 1970.
     Instant(i64),

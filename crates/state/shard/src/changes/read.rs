@@ -6,11 +6,12 @@
 //! The exceptions are the changes that can remove a row before its copy: see [`Copied::needs`].
 
 use std::ops::{ControlFlow, RangeInclusive};
+use std::sync::Arc;
 
 use breccia_ring::slot_of;
 use breccia_store::{Reader, ScanRange, StoreError, TableReader, Transaction, key, row};
 use breccia_types::changes::{Change, Event};
-use breccia_types::table::RowKind;
+use breccia_types::table::{RowKind, TableRef};
 use breccia_types::{RequestError, ShardId, Slot, TableView, Timestamp, instant};
 use bytes::Bytes;
 
@@ -21,6 +22,7 @@ use crate::rules::installed_revision;
 use crate::service::ReadError;
 use crate::transactions::spills::Spill;
 use crate::transactions::{LockTable, Part};
+use crate::typed::{Checked, Shown, shown_in};
 
 /// The size after which a page ends with the current command, in bytes.
 pub const PAGE_BYTES: usize = 128 << 10;
@@ -121,13 +123,21 @@ struct Filling {
     changes: Vec<Change>,
     bytes: usize,
     examined_bytes: usize,
+    /// Gives the rows of a packed table its present columns, however old the changes are.
+    shown: Option<Arc<Shown>>,
 }
 
 impl Filling {
-    fn add(&mut self, examined_bytes: usize, change: Option<Change>) {
+    fn add(&mut self, examined_bytes: usize, mut change: Option<Change>) -> Checked<()> {
+        if let (Some(shown), Some(Change { event: Event::Put { row, .. }, .. })) =
+            (&self.shown, &mut change)
+        {
+            shown.convert(&row.key, &mut row.value)?;
+        }
         self.examined_bytes += examined_bytes + EXAMINED_ROW_BYTES;
         self.bytes += change.as_ref().map_or(0, Change::bytes);
         self.changes.extend(change);
+        Ok(())
     }
 
     const fn size(&self) -> (usize, usize) {
@@ -157,7 +167,9 @@ impl PageRequest {
         let Some(feed) = feed else { return Err(self.missing_feed(id, shard)?) };
         // The next leader's clock may be behind this one's, but not behind the applied timestamp.
         let end = Sequence::first_at(read_applied(shard)?.timestamp);
-        let (mut page, mut position) = (Filling::default(), self.position.clone());
+        let shown = shown_in(shard, TableRef { id: self.table.id, kind: self.table.kind })?;
+        let (mut page, mut position) =
+            (Filling { shown, ..Filling::default() }, self.position.clone());
         let mut unread = None;
         if let Some(from) = position.next {
             let read = self.read_changes(shard, from, &mut page);
@@ -172,6 +184,10 @@ impl PageRequest {
         position.next = unread.or(position.next.max(Some(end)));
         if unread.is_none() && position.copied != Copied::All {
             position.copied = self.copy_rows(shard, (&feed, end.at), clock(), &mut page)?;
+        }
+        if page.shown.is_some_and(|shown| shown.is_undecided) && !page.changes.is_empty() {
+            let reason = "a migration of the table is committing".to_owned();
+            return Err(ReadError::Refused(RequestError::ShardUnavailable { shard: id, reason }));
         }
         Ok(ShardPage { changes: page.changes, position, end: end.at, watermark: None })
     }
@@ -208,7 +224,7 @@ impl PageRequest {
         page: &mut Filling,
     ) -> Result<Option<Sequence>, ReadError> {
         let (mut unread, mut command, mut size_before) = (None, None, page.size());
-        let mut switched_at = None;
+        let (mut switched_at, mut added) = (None, Ok(()));
         record::visit(shard, self.table.id, from, |record| {
             // While another table had the name, its changes went to its own feed.
             if matches!(record.change, Recorded::Ended | Recorded::Resumed) {
@@ -233,9 +249,10 @@ impl PageRequest {
             };
             let event = self.event_of(&record)?.filter(|event| self.position.copied.needs(event));
             let at = if self.is_by_commit { record.decided_at } else { record.sequence.at };
-            page.add(bytes, event.map(|event| Change { at, event }));
-            Ok(ControlFlow::Continue(()))
+            added = page.add(bytes, event.map(|event| Change { at, event }));
+            Ok(if added.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         })?;
+        added.map_err(|violation| ReadError::Refused(violation.into()))?;
         if let Some(at) = switched_at.map(instant::show) {
             let reason = format!("the table was replaced or rolled back at {at}");
             return Err(ReadError::Refused(RequestError::FeedChanged { reason }));
@@ -304,7 +321,7 @@ impl PageRequest {
         (feed, end): (&Feed, Timestamp),
         now: Timestamp,
         page: &mut Filling,
-    ) -> Result<Copied, StoreError> {
+    ) -> Result<Copied, ReadError> {
         let after = match &self.position.copied {
             Copied::UpTo(last) => Some(last.clone()),
             Copied::Nothing | Copied::All => None,
@@ -317,7 +334,8 @@ impl PageRequest {
             let (key, bytes) = (row.key.clone(), row.key.len() + row.value.len());
             let slot = slot_of(feed.rule.partition, &key);
             let change = Change { at, event: Event::Put { slot, row } };
-            page.add(bytes, self.slots.contains(&slot.get()).then_some(change));
+            page.add(bytes, self.slots.contains(&slot.get()).then_some(change))
+                .map_err(|violation| ReadError::Refused(violation.into()))?;
             if page.has_grown((0, 0), PAGE_BYTES) {
                 return Ok(Copied::UpTo(key));
             }

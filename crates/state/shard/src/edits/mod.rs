@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use breccia_schema::{Error, Schema, SqlState, Value, violation};
 use breccia_types::Violation;
-use breccia_types::edit::{Action, Edit, IfAbsent, IfPresent, RETURNED_BYTES_MAX};
+use breccia_types::edit::{Action, Edit, Guard, IfAbsent, IfPresent, RETURNED_BYTES_MAX};
 use breccia_types::wire::DecodeError;
 use bytes::Bytes;
 
@@ -93,6 +93,15 @@ impl Editor {
             IfPresent::Replace => store(codec, key, &edit.row),
             IfPresent::Delete => Ok(Effect::Delete),
         }
+    }
+}
+
+/// Whether a row satisfies the guard of an edit, if that is a [`Guard::Value`].
+pub fn has_guarded_value(codec: Option<&mut RowCodec>, edit: &Edit, row: Option<&Bytes>) -> bool {
+    let Guard::Value(expected) = &edit.guard else { return true };
+    match (codec, expected, row) {
+        (Some(codec), Some(expected), Some(row)) => codec.is_same(expected, row),
+        _ => expected.as_ref() == row,
     }
 }
 

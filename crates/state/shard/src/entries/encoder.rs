@@ -42,14 +42,16 @@ impl Encoder {
     /// Creates an encoder for an index of a table with this partition rule, in a shard at this level.
     #[must_use]
     pub fn new(table: TableRef, partition: Partition, index: &Index, level: Level) -> Self {
-        let columns = index.columns.iter().map(|it| (it.name.as_str(), it.column_type));
         let mut raw = Vec::with_capacity(KEY_BYTES_TYPICAL);
         put_header(&mut raw, index.id);
-        let mut reader = CellReader::new(columns).at_level(level);
+        let mut reader = CellReader::default().at_level(level);
+        for column in &index.columns {
+            reader.push(&column.name, column.column_type, column.locator.clone());
+        }
         let mut formers = Vec::with_capacity(index.columns.len());
         for column in &index.columns {
             formers.push(column.former_name.as_ref().map(|name| {
-                reader.push(name, column.column_type);
+                reader.push(name, column.column_type, None);
                 reader.columns() - 1
             }));
         }

@@ -101,7 +101,12 @@ fn the_bytes_of_an_entry_are_stable() {
     let expiry = Timestamp::from_micros(9);
     for (column_type, json, encoded) in cases {
         let column_type = column_type.parse().expect("a type");
-        let columns = vec![IndexColumn { name: "a".to_owned(), column_type, former_name: None }];
+        let columns = vec![IndexColumn {
+            name: "a".to_owned(),
+            column_type,
+            former_name: None,
+            locator: None,
+        }];
         let index = Index { id: INDEX, name: "a".to_owned(), columns };
         let partition = Partition::Slot(Slot::from_crc(0x0304));
         let mut encoder = Encoder::new(table, partition, &index, breccia_types::Level::KNOWN);

@@ -19,7 +19,7 @@ pub mod codec;
 pub mod condition;
 pub mod read;
 
-pub use read::read;
+pub use read::{read, read_stored};
 
 /// The id of this service in log entries.
 pub const SERVICE_ID: ServiceId = ServiceId::new(1);
@@ -54,13 +54,17 @@ impl Service for KvService {
         {
             return Err(rejection(&violation));
         }
+        typed.resolve_guards(context.transaction, &mut command)?;
         check_direct(context.transaction, typed, &command)?;
         match apply(context.transaction, context.dropped, &command)? {
             // A new table may now have the same name, so a retry must not get this reply.
             reply @ KvReply::TableDropped => {
                 Err(WriteError::Undone { reply: codec::encode_reply(&reply) })
             }
-            reply => Ok(codec::encode_reply(&reply)),
+            mut reply => {
+                typed.show_actual(&command, &mut reply).map_err(|it| rejection(&it))?;
+                Ok(codec::encode_reply(&reply))
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! Executes the reads of the key-value service on one shard.
 
+mod shown;
+
 use std::ops::ControlFlow;
 
 use breccia_ring::slot_of;
@@ -7,8 +9,12 @@ use breccia_store::{Reader, ScanRange, StoreError, TableReader};
 use breccia_types::kv::{Direction, History, Page, RowVersion, Scan, Scanned, page_rows};
 use breccia_types::limits::PAGE_BYTES_MAX;
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
+use breccia_types::table::TableRef;
 use breccia_types::{Partition, Slot, Timestamp};
 use bytes::Bytes;
+
+use crate::service::ReadError;
+use crate::typed::decided_in;
 
 /// The number of neighboring rows from which a random key is picked, so that keys that are close
 /// together all have a chance.
@@ -17,8 +23,26 @@ const PICK_ROWS: usize = 32;
 /// Serves a read from a single state of a shard. `now` determines which rows have expired.
 ///
 /// # Errors
+/// Any error from reading the shard, a violation for a damaged row, or
+/// `schema-changed` while a migration of the table commits.
+pub fn read(shard: &dyn Reader, now: Timestamp, read: &KvRead) -> Result<KvReadReply, ReadError> {
+    let table = TableRef { id: read.table.id, kind: read.table.kind };
+    let shown = if read.is_stored { None } else { decided_in(shard, table)? };
+    match shown {
+        Some(shown) => shown::read(shard, now, read, &shown),
+        None => Ok(read_stored(shard, now, read)?),
+    }
+}
+
+/// Like [`read`], but always returns rows as they are stored.
+///
+/// # Errors
 /// Any error from reading the shard.
-pub fn read(shard: &dyn Reader, now: Timestamp, read: &KvRead) -> Result<KvReadReply, StoreError> {
+pub fn read_stored(
+    shard: &dyn Reader,
+    now: Timestamp,
+    read: &KvRead,
+) -> Result<KvReadReply, StoreError> {
     let table = TableReader::new(shard, read.table, now);
     Ok(match &read.operation {
         ReadOperation::Get { key, as_of: None } => KvReadReply::Row(table.get(key)?),
@@ -185,7 +209,7 @@ mod tests {
     }
 
     fn ask(shard: &dyn Reader, operation: ReadOperation) -> KvReadReply {
-        let read = KvRead { table: VIEW, operation };
+        let read = KvRead::new(VIEW, operation);
         let request = codec::encode_read(&read);
         let reply = KvService.read(shard, Timestamp::MIN, request).expect("answers");
         codec::decode_read_reply(reply).expect("decodes")

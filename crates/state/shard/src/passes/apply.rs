@@ -127,12 +127,7 @@ impl<'p> Evaluation<'p> {
         }
         match self.evaluate(row.key, value) {
             Ok(Effect::Keep) => {}
-            Ok(Effect::Put(new)) => {
-                self.stage(row, Some(&new));
-                if let Some(codec) = &mut self.codec {
-                    codec.recycle(new);
-                }
-            }
+            Ok(Effect::Put(new)) => self.stage(row, Some(&new)),
             Ok(Effect::Delete) => self.stage(row, None),
             Ok(Effect::Outdated) => return self.stop_at(row),
             Err(mut violation) => {
@@ -175,7 +170,7 @@ impl<'p> Evaluation<'p> {
             // A rewrite cannot be undone, so one unreadable row must not stop it halfway. A table
             // that may have such rows is checked first.
             (Work::Rewrite, Some(codec)) => {
-                Ok(codec.rewrite(key, value).ok().flatten().map_or(Effect::Keep, Effect::Put))
+                Ok(codec.rewrite_in_pass(value).ok().flatten().map_or(Effect::Keep, Effect::Put))
             }
             (Work::Edit(BulkEdit::Programs { filter, assignments, arguments }), Some(codec)) => {
                 if let Some(filter) = filter

@@ -47,8 +47,8 @@ pub trait RowPage: Send {
 pub struct PassRow<'r> {
     /// The row's key.
     pub key: &'r [u8],
-    /// The stored value.
-    pub stored: &'r [u8],
+    /// The value as clients see it.
+    pub value: &'r [u8],
     /// The values of all columns of the schema, or none in an untyped table.
     pub values: &'r [Value],
 }
@@ -159,7 +159,9 @@ impl Computation<'_> {
             Err(failure) => return Some(Computed { key, guard: [0; 16], result: Err(failure) }),
         };
         let values = decoded.as_deref().unwrap_or_default();
-        let new = compute(PassRow { key: &key, stored: &stored, values }).transpose()?;
+        let shown = self.codec.as_ref().and_then(|codec| codec.show(&key, &stored).ok());
+        let value = shown.as_deref().unwrap_or(&stored);
+        let new = compute(PassRow { key: &key, value, values }).transpose()?;
         let result = new.and_then(|new| encode(&new)).map_err(|error| violation(&error, &key));
         let guard = Computed::guard_of(&stored, decoded.as_deref(), self.inputs);
         Some(Computed { key, guard, result })

@@ -130,7 +130,7 @@ impl Replica {
     }
 
     fn alter(&mut self, alteration: Alteration, work: Work) {
-        self.schema = self.schema.alter(&[alteration]).expect("alters");
+        self.schema = crate::typed::tests::rewriting(&self.schema, &[alteration]);
         self.start(work, PassRange::default());
     }
 

@@ -11,6 +11,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use breccia_store::{Patch, Reader, RowRef, ScanRange, Segment, SegmentScan, TableReader};
+use breccia_types::RequestError;
 use breccia_types::Timestamp;
 use breccia_types::reduce::{KeyRange, Meter, Misfits, Progress, Read};
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use bytes::Bytes;
 pub use self::members::Pause;
 use super::ReduceError;
 use crate::row_format::{RowFormat, shown};
+use crate::typed::shown_in;
 
 /// The number of rows between checks of the deadline. Cancellation is checked at every row.
 const ROWS_PER_CHECK: u64 = 256;
@@ -141,6 +143,23 @@ impl<'a> Rows<'a> {
         &mut self,
         mut on_row: impl FnMut(RowRef<'_>) -> Result<ControlFlow<()>, Misfit>,
     ) -> Result<(), ReduceError> {
+        let Some(shown) = shown_in(self.shard().0, self.table())? else {
+            return self.visit_stored_while(on_row);
+        };
+        if shown.is_undecided {
+            return Err(ReduceError::Stated(RequestError::SchemaChanged { id: self.table().id }));
+        }
+        self.visit_stored_while(|row| {
+            let value = shown.value(row.key, row.value).map_err(|it| Misfit(it.message.into()))?;
+            on_row(RowRef { value: &value, ..row })
+        })
+    }
+
+    /// Like [`Rows::visit_while`], but leaves the rows of a typed table packed.
+    fn visit_stored_while(
+        &mut self,
+        mut on_row: impl FnMut(RowRef<'_>) -> Result<ControlFlow<()>, Misfit>,
+    ) -> Result<(), ReduceError> {
         let mut monitor = ScanMonitor { stop: &self.stop, meter: self.meter, told: &mut self.told };
         let (read, misfits) = (&mut self.read, self.misfits);
         monitor.check(*read)?;
@@ -248,7 +267,7 @@ impl<'a> Rows<'a> {
         monitor.check(self.read).and_then(|()| monitor.beat(self.read))
     }
 
-    /// Like [`Rows::visit`], for the rows of the next segment only.
+    /// Like [`Rows::visit`], for the stored rows of the next segment only.
     ///
     /// # Errors
     /// See [`Rows::visit`].

@@ -142,7 +142,8 @@ impl Applier<'_, '_> {
         for PlacedStep { index, step, .. } in steps {
             if let Step::Check { table, key, expected }
             | Step::Write(KvWrite::CompareAndSet { table, key, expected, .. }) = step
-                && self.transaction.get(*table, key)?.map(|row| row.value) != *expected
+                && let row = self.transaction.get(*table, key)?.map(|row| row.value)
+                && !self.typed.is_expected(table.id, row.as_ref(), expected.as_ref())
             {
                 return Ok(Some(Reply::GuardFailed { index: *index }));
             }

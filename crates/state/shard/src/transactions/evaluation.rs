@@ -19,7 +19,7 @@ use bytes::Bytes;
 use self::sorted::SortedEdits;
 use self::unique::Values;
 use super::{PlacedStep, Reply};
-use crate::edits::{Editor, Effect, LastAction, check_returned};
+use crate::edits::{Editor, Effect, LastAction, check_returned, has_guarded_value};
 use crate::kv::condition::tag_of;
 use crate::typed::{Checked, Enforcer};
 use crate::unique::UNCLAIMED;
@@ -143,7 +143,7 @@ impl Evaluation {
         edit: &Edit,
     ) -> Result<Step, Stop> {
         let table = edit.table;
-        let codec = typed.codec(table.id);
+        let mut codec = typed.codec(table.id);
         if codec.as_ref().map(|codec| codec.schema().revision) != edit.action.revision {
             return Err(Stop::Revision(table.id));
         }
@@ -158,7 +158,7 @@ impl Evaluation {
         };
         let expiry = expiry_of(edit, stored.as_ref());
         let old = stored.map(|row| row.value);
-        if matches!(&edit.guard, Guard::Value(expected) if *expected != old) {
+        if !has_guarded_value(codec.as_deref_mut(), edit, old.as_ref()) {
             return Err(Stop::Guard);
         }
         if let Guard::Tag(tag) = edit.guard

@@ -6,7 +6,7 @@ use breccia_schema::{Key, KeyCodec, Result, RowEncoder, Schema, Value};
 use breccia_types::Timestamp;
 use bytes::Bytes;
 
-use super::members::{Buffers, Members, Names, names};
+use super::members::{Buffers, Members, Names};
 
 /// Completes the rows for one schema. The shards still test its constraints.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub struct RowCompleter {
     is_json: bool,
 }
 
-/// A row as it is stored.
+/// A row as it is sent to its shard.
 #[derive(Debug)]
 pub struct CompleteRow {
     /// The key.
@@ -47,9 +47,9 @@ impl RowCompleter {
     #[must_use]
     pub fn new(schema: Arc<Schema>, is_json: bool) -> Self {
         Self {
-            names: names(&schema),
+            names: Names::sent(&schema),
             keys: KeyCodec::new(&schema),
-            encoder: RowEncoder::new(&schema),
+            encoder: RowEncoder::json(&schema),
             buffers: Buffers::default(),
             key_values: vec![Value::Null; schema.columns.len()],
             text: String::new(),
@@ -91,10 +91,9 @@ impl RowCompleter {
         identities: &[IdentityValue],
         now: Timestamp,
     ) -> Result<CompleteRow> {
-        let Self { schema, names, keys, encoder, buffers, key_values, text, is_json } = self;
+        let Self { schema, names, keys, encoder, buffers, key_values, is_json, .. } = self;
         let members = Members::scan(schema, names, row, buffers)?;
-        text.clear();
-        encoder.encode_with(text, |position, column, out| {
+        let value = encoder.encode_with(|position, column, out| {
             let start = out.len();
             let identity = identities.iter().find(|it| it.position == position);
             match (identity.and_then(|it| it.value), members.get(position)) {
@@ -115,6 +114,6 @@ impl RowCompleter {
             Key::Generated if !key.is_empty() => key.clone(),
             _ => keys.of_row(key_values)?.into(),
         };
-        Ok(CompleteRow { key, value: Bytes::copy_from_slice(text.as_bytes()) })
+        Ok(CompleteRow { key, value: value.into() })
     }
 }

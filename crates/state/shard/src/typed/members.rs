@@ -3,19 +3,23 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use breccia_schema::{Column, Error, Inputs, Program, Result, Rewrite, Schema, SqlState, Value};
+use breccia_schema::{
+    Column, ColumnId, Error, Inputs, PackedRow, Program, Result, Rewrite, Schema, SqlState, Value,
+    damaged,
+};
 use breccia_types::json::{Layout, Malformed, Scanner};
 
-/// The names that a row may use.
+/// The names that a JSON row may use.
 #[derive(Debug, Clone)]
 pub(super) struct Names {
     /// The position of each name's column, or `None` for a dropped column.
     positions: BTreeMap<String, Option<usize>>,
+    /// The name of each column in such a row.
+    columns: Vec<Option<String>>,
     /// The names as SQL writes them.
     layout: Layout<()>,
-    /// The length of the text before each value in a compact row. A name that needs escapes has
-    /// `None`, because its length does not determine its spelling.
-    lead_bytes: Vec<Option<usize>>,
+    /// Columns with higher ids are newer than such a row.
+    highest_id: ColumnId,
 }
 
 /// Memory that is reused from row to row.
@@ -30,30 +34,49 @@ pub(super) struct Buffers {
 /// The members of one row.
 pub(super) struct Members<'r> {
     schema: &'r Schema,
-    row: &'r str,
+    text: &'r str,
     buffers: &'r mut Buffers,
-    /// Whether the row has a member that is being renamed or dropped.
+    /// Columns with higher ids are newer than the row.
+    highest_id: ColumnId,
+    /// Whether the row has a member that is renamed or dropped.
     pub(super) has_old_name: bool,
 }
 
-pub(super) fn names(schema: &Schema) -> Names {
-    let columns = schema.columns.iter().enumerate();
-    let current = columns.map(|(position, column)| (column.name.clone(), Some(position)));
-    let old = schema.rewrites().iter().filter_map(|rewrite| match rewrite {
-        Rewrite::Rename { column, from } => Some((from.clone(), schema.position_of(*column))),
-        Rewrite::Drop { name } => Some((name.clone(), None)),
-        Rewrite::Fill { .. } | Rewrite::Cast { .. } => None,
-    });
-    let mut layout = Layout::default();
-    let mut lead_bytes = Vec::with_capacity(schema.columns.len());
-    for (position, column) in schema.columns.iter().enumerate() {
-        let comma = if position == 0 { "" } else { "," };
-        let name = serde_json::Value::from(column.name.as_str());
-        layout.learn(position, format!("{comma}{name}:").as_bytes(), ());
-        let is_plain = !column.name.bytes().any(|byte| matches!(byte, 0..=0x1f | b'"' | b'\\'));
-        lead_bytes.push(is_plain.then_some(column.name.len() + r#","":"#.len()));
+impl Names {
+    /// The names in the rows that clients send.
+    pub(super) fn sent(schema: &Schema) -> Self {
+        let columns = schema.columns.iter().map(|column| Some(column.name.clone()));
+        let old = schema.rewrites().iter().filter_map(|rewrite| match rewrite {
+            Rewrite::Rename { column, from } => Some((from.clone(), schema.position_of(*column))),
+            Rewrite::Drop { name } => Some((name.clone(), None)),
+            Rewrite::Pack | Rewrite::Fill { .. } | Rewrite::Cast { .. } => None,
+        });
+        Self::new(columns.collect(), old.collect(), schema.last_column_id)
     }
-    Names { positions: old.chain(current).collect(), layout, lead_bytes }
+
+    /// The names in the rows that a packed table has stored as JSON.
+    pub(super) fn stored(schema: &Schema) -> Self {
+        let columns =
+            schema.columns.iter().map(|it| it.lineage.json_name(&it.name).map(Into::into));
+        let dropped = schema.dropped_names.iter().map(|name| (name.clone(), None));
+        Self::new(columns.collect(), dropped.collect(), ColumnId(0))
+    }
+
+    fn new(
+        columns: Vec<Option<String>>,
+        mut positions: BTreeMap<String, Option<usize>>,
+        highest_id: ColumnId,
+    ) -> Self {
+        let mut layout = Layout::default();
+        // Added columns come last.
+        for (position, name) in columns.iter().flatten().enumerate() {
+            let comma = if position == 0 { "" } else { "," };
+            let quoted = serde_json::Value::from(name.as_str());
+            layout.learn(position, format!("{comma}{quoted}:").as_bytes(), ());
+            positions.insert(name.clone(), Some(position));
+        }
+        Self { positions, columns, layout, highest_id }
+    }
 }
 
 impl<'r> Members<'r> {
@@ -67,8 +90,8 @@ impl<'r> Members<'r> {
         buffers.values.clear();
         buffers.spans.clear();
         buffers.spans.resize(schema.columns.len(), 0..0);
-        let row = std::str::from_utf8(row).map_err(|_| malformed(Malformed))?;
-        let mut json = Scanner::of_text(row);
+        let text = std::str::from_utf8(row).map_err(|_| malformed(Malformed))?;
+        let mut json = Scanner::of_text(text);
         let mut rest = json.open_object().map_err(malformed)?;
         let mut has_old_name = false;
         // Most rows have their members in the order of the columns.
@@ -81,9 +104,7 @@ impl<'r> Members<'r> {
         }
         while let Some(name) = json.next_name(&mut rest).map_err(malformed)? {
             let span = json.span().map_err(malformed)?;
-            let is_at = |position: usize| {
-                schema.columns.get(position).is_some_and(|column| name.is(&column.name) == Ok(true))
-            };
+            let is_at = |position: usize| matches!(names.columns.get(position), Some(Some(own)) if name.is(own) == Ok(true));
             if !is_at(position) {
                 let name = name.unescaped().map_err(malformed)?;
                 let found = *names.positions.get(&*name).ok_or_else(|| unknown(&name))?;
@@ -98,25 +119,39 @@ impl<'r> Members<'r> {
             position += 1;
         }
         json.end().map_err(malformed)?;
-        Ok(Self { schema, row, buffers, has_old_name })
+        Ok(Self { schema, text, buffers, highest_id: names.highest_id, has_old_name })
     }
 
-    /// Adopts the places of all members from the code that has written the row.
-    pub(super) fn with_spans(
+    /// Fails if a packed row is damaged, or has a column that the schema has never had.
+    pub(super) fn unpack(
         schema: &'r Schema,
-        row: &'r str,
-        spans: &[Range<usize>],
+        row: &'r [u8],
         buffers: &'r mut Buffers,
-    ) -> Self {
+    ) -> Result<Self> {
+        let row = PackedRow::parse(row).map_err(damaged)?;
+        let text = std::str::from_utf8(row.values()).map_err(|_| damaged(Malformed))?;
+        let highest_id = row.highest_id();
+        if highest_id > schema.last_column_id {
+            let message = "the row has more columns than its table";
+            return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
+        }
         buffers.values.clear();
         buffers.spans.clear();
-        buffers.spans.extend_from_slice(spans);
-        Self { schema, row, buffers, has_old_name: false }
+        for column in &schema.columns {
+            let span = row.span(column.id);
+            text.get(span.clone()).ok_or_else(|| damaged(Malformed))?;
+            buffers.spans.push(span);
+        }
+        Ok(Self { schema, text, buffers, highest_id, has_old_name: false })
     }
 
     /// The JSON of a column, unless its member is absent.
     pub(super) fn get(&self, position: usize) -> Option<&'r str> {
-        self.row.get(self.buffers.spans.get(position)?.clone()).filter(|json| !json.is_empty())
+        let json = self.text.get(self.buffers.spans.get(position)?.clone())?;
+        if !json.is_empty() {
+            return Some(json);
+        }
+        self.schema.columns.get(position).filter(|it| it.id > self.highest_id)?.lineage.fill()
     }
 
     /// The JSON of a column, which is `null` if its member is absent.
@@ -124,22 +159,13 @@ impl<'r> Members<'r> {
         self.get(position).unwrap_or("null")
     }
 
-    /// Returns the row if encoding its members would reproduce it. Whitespace, an escape in a name
-    /// or another order would move some value.
-    pub(super) fn compact_row(&self, names: &Names) -> Option<&'r str> {
-        let mut end = 0;
-        for (span, &lead) in self.buffers.spans.iter().zip(&names.lead_bytes) {
-            if span.start != end + lead? {
-                return None;
-            }
-            end = span.end;
-        }
-        (!self.has_old_name && self.row.len() == end + "}".len()).then_some(self.row)
-    }
-
-    /// The place of a column's JSON in the row.
-    pub(super) fn span(&self, position: usize) -> Range<usize> {
-        self.buffers.spans.get(position).cloned().unwrap_or_default()
+    /// The length of the row as clients see it, without the escapes in its names.
+    pub(super) fn shown_bytes(&self) -> usize {
+        let columns = self.schema.columns.iter().enumerate();
+        let member_bytes = |(position, column): (usize, &Column)| {
+            Some(self.get(position)?.len() + column.name.len() + r#"{"":"#.len())
+        };
+        columns.filter_map(member_bytes).sum::<usize>() + "}".len()
     }
 
     /// Appends the JSON that `program` assigns to a column.

@@ -1,8 +1,10 @@
 //! Rows of typed tables, in a codec and in a shard.
 
+mod packed;
+
 use breccia_schema::{
-    Alteration, Assignment, Check, Column, ColumnId, Function, Key, Modifier, Program, Schema,
-    SqlState, Type, Value,
+    Alteration, Assignment, Change, Check, Column, ColumnId, Function, Key, Modifier, Program,
+    Rewrite, Schema, SqlState, Type, Value,
 };
 use breccia_store::{Durability, Engine, MemoryEngine};
 use breccia_types::kv::Expiry;
@@ -43,6 +45,32 @@ fn stock() -> Schema {
         .unwrap()
 }
 
+/// Returns the first phase of a change as feature level 26 makes it, which rewrites JSON rows.
+pub(crate) fn rewriting(before: &Schema, alterations: &[Alteration]) -> Schema {
+    let first = before.alter(alterations).unwrap();
+    let is_checked = matches!(first.change, Some(Change::Check { .. }));
+    let new = if is_checked { first.advanced() } else { first.clone() };
+    let mut rewrites = new.rewrites().to_vec();
+    for old in &before.columns {
+        match new.column_with_id(old.id) {
+            None => rewrites.push(Rewrite::Drop { name: old.name.clone() }),
+            Some(column) if column.name == old.name => {}
+            Some(_) => rewrites.push(Rewrite::Rename { column: old.id, from: old.name.clone() }),
+        }
+    }
+    for column in &new.columns {
+        let fill = |json: &str| Rewrite::Fill { column: column.id, json: json.to_owned() };
+        rewrites.extend(column.lineage.fill().map(fill));
+    }
+    let change = (!rewrites.is_empty()).then_some(Change::Rewrite(rewrites));
+    let target = Schema { change, ..new.renewed() };
+    if is_checked {
+        Schema { change: Some(Change::Check { target: target.into() }), ..first }
+    } else {
+        target
+    }
+}
+
 /// Returns `ok`, the rewritten row, or the SQLSTATE, for a row with the key `k`.
 fn admit(schema: &Schema, row: &str) -> String {
     let mut codec = RowCodec::new(Arc::new(schema.clone()));
@@ -58,7 +86,8 @@ fn admit(schema: &Schema, row: &str) -> String {
 
 fn assert_queries_read(column: &Column, json: &str, value: &Value) {
     assert_eq!(column.decode(json).as_ref(), Ok(value), "{json}");
-    let mut reader = CellReader::new([("a", column.mirror_type())]);
+    let mut reader = CellReader::default();
+    reader.push("a", column.mirror_type(), Some(column.locator()));
     assert!(reader.read(format!(r#"{{"a":{json}}}"#).as_bytes()).is_ok(), "{json}");
     match reader.scalar(0).unwrap() {
         Scalar::Text(cell) => assert_eq!(column.decode_cell(&cell).as_ref(), Ok(value), "{json}"),
@@ -114,7 +143,10 @@ proptest! {
 fn values_that_a_row_cannot_embed_are_quoted_or_rejected_by_name() {
     let deep = format!("{}{}", "[".repeat(200), "]".repeat(200));
     round_trip(&column(1, "a", Type::JSONB), &deep.into());
-    let nan = column(1, "a", Type::FLOAT8).encode(&f64::NAN.into(), &mut String::new());
+    let modifier = Modifier::new(Type::NUMERIC, &[5, 2]).unwrap();
+    let nan = column(1, "a", Type::NUMERIC).decode(r#""NaN""#).unwrap();
+    let nan =
+        Column::new(ColumnId(1), "a", Type::NUMERIC, modifier).encode(&nan, &mut String::new());
     assert_eq!(nan.unwrap_err().state(), SqlState::FEATURE_NOT_SUPPORTED);
 }
 
@@ -164,7 +196,6 @@ fn an_update_gives_the_same_row_for_every_layout() {
             let updated = codec.assign(b"k", row.as_bytes(), &add, &[Value::Int(amount)]).unwrap();
             let expected = format!(r#"{{"id":"k","n":{},"note":null}}"#, 10 + amount);
             assert_eq!(updated, expected.as_bytes(), "{row}");
-            codec.recycle(updated);
         }
         let refused = codec.assign(b"k", row.as_bytes(), &add, &[Value::Int(-11)]);
         assert_eq!(refused.unwrap_err().state, "23514", "{row}");
@@ -176,7 +207,7 @@ fn an_update_gives_the_same_row_for_every_layout() {
 fn a_row_that_races_a_new_column_gets_its_default_or_fails() {
     let adding = |is_not_null, fill: Option<&str>| {
         let column = Column { is_not_null, ..column(0, "x", Type::INT4) };
-        stock().alter(&[Alteration::AddColumn { column, fill: fill.map(String::from) }]).unwrap()
+        rewriting(&stock(), &[Alteration::AddColumn { column, fill: fill.map(String::from) }])
     };
     let row = r#"{"id":"k"}"#;
     assert_eq!(admit(&adding(true, None), row), "23502");
@@ -191,7 +222,7 @@ fn each_phase_of_a_change_accepts_its_own_forms() {
         Alteration::Retype { name: "note".into(), ty: Type::INT2, modifier: Modifier::NONE },
         Alteration::RenameColumn { from: "note".into(), to: "x".into() },
     ];
-    let checking = stock().alter(&alterations).unwrap();
+    let checking = rewriting(&stock(), &alterations);
     let phases = [checking.clone(), checking.advanced(), checking.advanced().advanced()];
     for (row, expected) in [
         (r#"{"id":"k","n":1,"note":"5"}"#, ["ok", r#"{"id":"k","x":5}"#, "42703"]),
@@ -223,11 +254,8 @@ fn a_conversion_fails_for_a_row_that_it_would_misread() {
 fn text_that_becomes_jsonb_is_stored_as_json() {
     let retype =
         Alteration::Retype { name: "note".into(), ty: Type::JSONB, modifier: Modifier::NONE };
-    let rewriting = stock().alter(&[retype]).unwrap().advanced();
-    assert_eq!(
-        admit(&rewriting, r#"{"id":"k","note":"[1]"}"#),
-        r#"{"id":"k","n":null,"note":[1]}"#
-    );
+    let casting = stock().alter(&[retype]).unwrap().advanced();
+    assert_eq!(admit(&casting, r#"{"id":"k","note":"[1]"}"#), r#"{"id":"k","n":null,"note":[1]}"#);
 }
 
 #[test]
@@ -302,7 +330,7 @@ fn a_rejected_command_writes_nothing_and_does_not_fail_its_neighbors() {
     ];
     assert_eq!(apply(&engine, commands), ["ok", "ok", "23514", "23502", "ok"]);
     let rename = Alteration::RenameColumn { from: "n".into(), to: "m".into() };
-    let renaming = install(stock().alter(&[rename]).unwrap());
+    let renaming = install(rewriting(&stock(), &[rename]));
     let commands = vec![with_id(put("f", -1)), renaming, with_id(put("f", 1))];
     assert_eq!(apply(&engine, commands), ["23514", "ok", "ok"]);
 

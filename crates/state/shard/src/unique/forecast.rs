@@ -26,6 +26,7 @@ const KEPT_BYTE_COST: usize = 16;
 pub struct Forecast {
     /// The table.
     pub table: UniqueTable,
+    codec: RowCodec,
     /// The value that each row is assumed to have before the transaction.
     before: BTreeMap<Bytes, Option<Bytes>>,
     /// The writes to those rows, in order.
@@ -69,17 +70,35 @@ impl Forecast {
                 && let Some(forecast) = all.get_mut(&table.id)
                 && forecast.before.contains_key(key)
             {
+                let step = forecast.packed(step.clone());
                 if seen.insert((table.id, key)) {
-                    forecast.assume(key, step);
+                    forecast.assume(key, &step);
                 }
-                forecast.steps.push(step.clone());
+                forecast.steps.push(step);
             }
         }
         all
     }
 
-    const fn new(table: UniqueTable) -> Self {
-        Self { table, before: BTreeMap::new(), steps: Vec::new(), unread: Vec::new() }
+    fn new(table: UniqueTable) -> Self {
+        let codec = RowCodec::new(Arc::clone(&table.schema));
+        Self { table, codec, before: BTreeMap::new(), steps: Vec::new(), unread: Vec::new() }
+    }
+
+    /// Gives the stored form to the values that a client has sent.
+    fn packed(&mut self, mut step: Step) -> Step {
+        let values = match &mut step {
+            Step::Check { expected, .. } => [expected.as_mut(), None],
+            Step::Write(KvWrite::Put { value, .. }) => [Some(value), None],
+            Step::Write(KvWrite::CompareAndSet { expected, new, .. }) => {
+                [expected.as_mut(), new.as_mut()]
+            }
+            _ => [None, None],
+        };
+        for value in values.into_iter().flatten() {
+            *value = self.codec.pack_sent(value);
+        }
+        step
     }
 
     /// Assumes that the first step of a row succeeds. A put claims all its values.
@@ -111,9 +130,8 @@ impl Forecast {
     /// # Errors
     /// SQLSTATE 54000 if the programs need too much work.
     pub fn claims(self, stored: Vec<Option<Bytes>>) -> Checked<Vec<Claim>> {
-        let Self { table, mut before, steps, unread } = self;
+        let Self { table, mut codec, mut before, steps, unread } = self;
         before.extend(unread.into_iter().zip(stored));
-        let mut codec = RowCodec::new(Arc::clone(&table.schema));
         let mut after = simulate(&mut codec, &steps, before.clone())?;
         let mut claims = Vec::with_capacity(after.len());
         for key in steps.iter().filter_map(Step::key) {

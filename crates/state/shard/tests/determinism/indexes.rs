@@ -40,9 +40,14 @@ pub(super) fn rules() -> BTreeMap<TableId, IndexRule> {
             name: "n".to_owned(),
             column_type: ColumnType::Integer,
             former_name: None,
+            locator: None,
         };
-        let s =
-            IndexColumn { name: "s".to_owned(), column_type: ColumnType::Text, former_name: None };
+        let s = IndexColumn {
+            name: "s".to_owned(),
+            column_type: ColumnType::Text,
+            former_name: None,
+            locator: None,
+        };
         let indexes = (2 * table.id.get()..)
             .zip([vec![n.clone()], vec![s, n]])
             .map(|(id, columns)| Index { id: IndexId::new(id), name: id.to_string(), columns })

@@ -21,7 +21,7 @@ pub(crate) enum Statement {
     CreateIndex(CreateIndex),
     RenameIndex { name: Name, if_exists: bool, to: String },
     DropIndexes { names: Vec<Name>, if_exists: bool, is_concurrent: bool },
-    Hint { tag: &'static str, targets: Vec<Target> },
+    Hint { tag: &'static str, is_full: bool, targets: Vec<Target> },
 }
 
 #[derive(Debug)]

@@ -8,6 +8,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use breccia_node::{Named, Node};
+use breccia_schema::Presenter;
 use breccia_shard::RowFormats;
 use breccia_shard::kv::condition::tag_of;
 use breccia_types::condition::{Condition, RowTag};
@@ -209,7 +210,9 @@ pub(super) async fn put(
         Expiry::At(at) => Some(at),
     };
     let version = (kind == RowKind::Versioned).then_some(written_at);
-    let row = kv::Row { key, value: body, expires_at, version };
+    let presenter = app.node.catalog().schema_of(table.id).as_deref().and_then(Presenter::of);
+    let value = presenter.and_then(|it| it.show_put(&body).ok()).map_or(body, Bytes::from);
+    let row = kv::Row { key, value, expires_at, version };
     // A version that the client has dated is not necessarily the newest one.
     let tag = tag_of(kind, &row).filter(|_| params.version_micros.is_none());
     let response = Json(WrittenBody { version_micros: written_at.as_micros() }).into_response();

@@ -5,6 +5,7 @@
 //! between, no other command may change the tables, so the last step cannot fail.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use breccia_schema::Schema;
 use breccia_shard::schema_rules::SchemaRule;
@@ -90,8 +91,6 @@ pub struct TableAlteration {
     pub schema: Option<Schema>,
     /// The indexes afterward, apart from the implied ones.
     pub indexes: Vec<ListedIndex>,
-    /// Whether rows may have been stored in the form of a draft.
-    pub has_rows: bool,
 }
 
 /// A migration whose rows are being committed.
@@ -251,13 +250,14 @@ impl Changing<'_, '_, '_> {
                 && !self.rules.wanted.retired.contains(&table)
         };
         let rule = self.records.schema_rule(table)?.filter(is_current);
-        let Some((rule, _)) = rule.zip(table_or_copy(self.records, name, table)?) else {
+        let Some((rule, described)) = rule.zip(table_or_copy(self.records, name, table)?) else {
             return Ok(refused(MetaRefusal::Superseded));
         };
         if let Some(pass) = self.rules.running_passes().find(|pass| pass.origin.table == table) {
             let reason = format!("table {name:?} is in use by pass {}", pass.origin.id);
             return Ok(refused(MetaRefusal::InUse { reason }));
         }
+        let committed = Arc::clone(&rule.schema);
         let draft = SchemaRule { schema: schema.into(), ..rule };
         let mut drafts = self.rules.wanted.drafts.clone();
         drafts.insert(table, draft.clone());
@@ -266,6 +266,8 @@ impl Changing<'_, '_, '_> {
             return Ok(rejected("open transactions have altered too many tables".to_owned()));
         }
         self.reset_drafted_counters(table, Some(&draft.schema))?;
+        // The indexes must be able to read the draft's packed rows before it is published.
+        self.locate_indexes(&described, &committed)?;
         self.rules.wanted.drafts = drafts;
         self.rules.migrations.drafts.insert(table, holder);
         self.rules.update_frozen(self.now);
@@ -353,12 +355,12 @@ impl Changing<'_, '_, '_> {
     }
 
     fn alter(&mut self, alteration: TableAlteration, at: Timestamp) -> Result<(), MetaError> {
-        let TableAlteration { origin, schema, indexes, has_rows, .. } = alteration;
+        let TableAlteration { origin, schema, indexes, .. } = alteration;
         let Some(mut table) = self.records.table(&origin.name)? else { return Ok(()) };
         let old = self.records.schema_rule(table.id)?.map(|rule| rule.schema);
-        if let Some(new) = schema.as_ref().map(Schema::published) {
-            if has_rows {
-                self.restart_renamed_indexes(&table, old.as_deref(), &new)?;
+        if let Some(mut new) = schema.as_ref().map(Schema::published) {
+            if let Some(old) = old.as_ref().filter(|_| self.rules.retention(table.id).is_some()) {
+                new.republish_rows(old);
             }
             if !new.rewrites().is_empty() {
                 self.rules.start_rewrite(origin, &table, new.revision, self.now);

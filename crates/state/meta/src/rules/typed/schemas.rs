@@ -93,9 +93,12 @@ impl Changing<'_, '_, '_> {
         &mut self,
         mut table: Table,
         old: Option<&Schema>,
-        new: Option<Schema>,
+        mut new: Option<Schema>,
         at: Timestamp,
     ) -> Result<Table, MetaError> {
+        if let Some(new) = &mut new {
+            new.is_packed |= self.may_pack(new)?;
+        }
         if let Some(retention) = self.rules.retention(table.id) {
             history::record(self.records, table.id, new.clone(), retention, at)?;
         }
@@ -140,8 +143,11 @@ impl Changing<'_, '_, '_> {
         &mut self,
         live_name: &str,
         table: &Table,
-        schema: Arc<Schema>,
+        mut schema: Arc<Schema>,
     ) -> Result<(), MetaError> {
+        if !schema.is_packed && self.may_pack(&schema)? {
+            Arc::make_mut(&mut schema).is_packed = true;
+        }
         self.imply_indexes(table, Some(&*schema))?;
         if !schema.has_uniques() {
             self.rules.typed.unclaimed.remove(&table.id);
@@ -158,6 +164,10 @@ impl Changing<'_, '_, '_> {
         self.rules.switch(&table.name, self.now);
         self.rules.wanted.typed.insert(table.id, self.rules.wanted.revision);
         Ok(())
+    }
+
+    fn may_pack(&self, schema: &Schema) -> Result<bool, MetaError> {
+        Ok(schema.change.is_none() && self.records.level()? >= Level::SPILLS)
     }
 
     /// Returns a rejection if the schemas have reached their limit, which keeps all of them within

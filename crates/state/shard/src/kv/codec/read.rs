@@ -17,6 +17,8 @@ const COUNT: u8 = 5;
 const COUNT_SLOT: u8 = 6;
 const RANDOM_KEY: u8 = 7;
 const SCAN_VERSIONS: u8 = 8;
+/// The bit of an operation that asks for stored rows, from feature level 32.
+const STORED: u8 = 0x80;
 
 const ROW: u8 = 1;
 const ROWS: u8 = 2;
@@ -32,7 +34,7 @@ pub fn encode_read(read: &KvRead) -> Bytes {
     let mut out = Vec::with_capacity(64);
     let mut to = Writer::new(&mut out);
     to.put_u8(VERSION);
-    to.put_u8(operation(&read.operation));
+    to.put_u8(operation(&read.operation) | if read.is_stored { STORED } else { 0 });
     read.table.put(&mut to);
     put_operation(&mut to, &read.operation);
     out.into()
@@ -46,9 +48,10 @@ pub fn decode_read(bytes: Bytes) -> Result<KvRead, DecodeError> {
     let mut from = Reader::versioned(bytes, VERSION)?;
     let operation = from.take_u8()?;
     let table = TableView::take(&mut from)?;
-    let operation = take_operation(&mut from, operation)?;
+    let is_stored = operation & STORED != 0;
+    let operation = take_operation(&mut from, operation & !STORED)?;
     from.finish()?;
-    Ok(KvRead { table, operation })
+    Ok(KvRead { table, operation, is_stored })
 }
 
 /// Encodes the reply to a read.
@@ -371,7 +374,7 @@ mod tests {
     #[test]
     fn every_read_comes_back_and_no_prefix_of_it_does() {
         for operation in operations() {
-            let read = KvRead { table: view(), operation };
+            let read = KvRead::new(view(), operation);
             let encoded = encode_read(&read);
             for end in 0..encoded.len() {
                 assert!(decode_read(encoded.slice(..end)).is_err(), "{read:?} cut at {end}");

@@ -1,4 +1,5 @@
-//! Reads single rows of a reduction, such as those that an index nominates.
+//! Reads single rows of a reduction, such as those that an index nominates. The rows of a typed table
+//! stay packed.
 
 use std::ops::ControlFlow;
 
@@ -35,7 +36,7 @@ impl Rows<'_> {
             return self.visit_key(key, on_row).map(drop);
         }
         self.set_keys(keys);
-        self.visit_while(on_row)
+        self.visit_stored_while(on_row)
     }
 
     /// Like [`Rows::visit_range`], for the current rows in descending order.

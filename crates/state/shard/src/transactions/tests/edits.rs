@@ -15,6 +15,7 @@ use super::*;
 use crate::edits::{Assignment, Programs, encode_arguments};
 use crate::rules::TableRules;
 use crate::schema_rules::SchemaRule;
+use crate::typed::tests::rewriting;
 
 fn schema() -> Schema {
     let column = |id, name: &str| Column::new(ColumnId(id), name, Type::INT2, Modifier::NONE);
@@ -196,7 +197,7 @@ fn an_update_keeps_the_expiry_unless_the_table_has_a_time_to_live() {
 fn written_and_returned_rows_have_the_form_of_the_rewrite_in_progress() {
     let mut replica = typed();
     let rename = Alteration::RenameColumn { from: "n".into(), to: "m".into() };
-    install(&mut replica, &schema().alter(&[rename]).unwrap());
+    install(&mut replica, &rewriting(&schema(), &[rename]));
     let deletion = edit("a", Action { revision: Some(2), ..action(IfPresent::Delete) });
     let renamed = r#"{"m":1,"other":7}"#;
     assert_eq!(rows(replica.send(&alone(deletion))), [renamed]);

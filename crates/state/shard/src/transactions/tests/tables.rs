@@ -82,8 +82,12 @@ fn a_feed_makes_merges_exclusive_and_records_each_part_with_its_decision() {
 fn an_index_gets_its_entries_at_the_finish_even_if_it_is_newer_than_the_part() {
     let mut replica = Replica::new();
     let earlier = replica.hold(1, &[set("a", r#"{"n":1}"#)]);
-    let columns =
-        vec![IndexColumn { name: "n".into(), column_type: ColumnType::Integer, former_name: None }];
+    let columns = vec![IndexColumn {
+        name: "n".into(),
+        column_type: ColumnType::Integer,
+        former_name: None,
+        locator: None,
+    }];
     let indexes = vec![Index { id: IndexId::new(20), name: "n".into(), columns }];
     let rule = IndexRule { partition: Partition::WholeKey, is_versioned: false, indexes };
     let indexes = [(PLAIN.id, rule)].into();
