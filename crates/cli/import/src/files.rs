@@ -359,6 +359,10 @@ impl AllRows for Files {
         Names { names, are_databases: false }
     }
 
+    fn new_names(&self) -> Vec<String> {
+        self.schema.new_names.iter().cloned().collect()
+    }
+
     fn kind(&self) -> Option<RowForm> {
         self.kind
     }

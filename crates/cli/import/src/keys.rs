@@ -106,6 +106,12 @@ impl Keys {
             .filter(|name| !self.is_line_number(name) && self.constant(name).is_none())
     }
 
+    /// The columns of the key, unless it also has the number of the line or the name of the file.
+    pub(super) fn primary_key(&self) -> Option<Vec<String>> {
+        let names = self.parts.iter().map(|(_, name)| name.clone());
+        (!self.contains(LINE) && !self.contains(FILE)).then(|| names.collect())
+    }
+
     fn is_line_number(&self, name: &str) -> bool {
         name == LINE && !self.has_line_column
     }

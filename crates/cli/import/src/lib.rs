@@ -28,6 +28,7 @@ mod keys;
 mod lines;
 mod listing;
 mod local_days;
+mod new_schema;
 mod object;
 mod omissions;
 mod open;
@@ -141,7 +142,7 @@ pub struct ImportArgs {
     server: ServerArgs,
 }
 
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Clone, Default, Args)]
 // The conflicts are repeated, because clap waives a required option that conflicts with a given one.
 #[command(group = ArgGroup::new("guard")
     .args(["checks", "max_shrink"])
@@ -161,6 +162,10 @@ struct Import {
     /// {_line} stands for the line number, and {_file} for the name of the file
     #[arg(long, value_name = "TEMPLATE")]
     key: Option<String>,
+    /// Create the table with a schema, as SQL's `create table` does. The columns of --key become
+    /// its primary key
+    #[arg(long, conflicts_with = "follow")]
+    typed: bool,
     /// The column with the timestamp of each version: RFC 3339, a date, or microseconds since
     /// 1970
     #[arg(long, value_name = "COLUMN")]
@@ -266,6 +271,7 @@ fn encoding_named(name: &str) -> Result<&'static Encoding, &'static str> {
 }
 
 /// The places from which an import reads its rows.
+#[derive(Clone)]
 enum Sources {
     Files(Vec<Input>),
     /// The directories of RocksDB databases.
@@ -297,7 +303,11 @@ pub async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exit> {
         None => Sources::Files(listing::list(&import, &mut omissions)?),
     };
     omissions.check(&import)?;
-    let mut report = import.run(sources, &omissions, &server.connect().await?).await?;
+    let connected = server.connect().await?;
+    let mut report = match import.typed {
+        true => import.run_typed(sources, &omissions, &connected).await?,
+        false => import.run(sources, &omissions, &connected).await?,
+    };
     report.left_out = omissions.into_findings();
     write_line(&if server.json { serde_json::to_string(&report)? } else { report.to_string() })?;
     Ok(if report.is_complete() { Exit::Done } else { Exit::Fix })

@@ -97,6 +97,11 @@ pub(super) trait AllRows: Send {
 
     /// The columns that have values; `None` if columns do not describe every row.
     fn columns(&self) -> Option<Vec<Column>>;
+
+    /// The names of the columns that the table lacks, including those without values.
+    fn new_names(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// Consecutive rows and invalid lines, which fit one message.

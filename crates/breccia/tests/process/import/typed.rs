@@ -89,3 +89,64 @@ fn a_json_column_keeps_the_strings_of_ndjson_and_parses_the_fields_of_csv() {
     node.run_with(&["import", "t", "-", "--format", "csv"], b"j,expected\n[1],[1]\n").ok();
     assert_eq!(write(&node, "delete from t where j = expected::jsonb").trim(), "DELETE 7");
 }
+
+#[test]
+fn changed_columns_nan_and_distant_dates_come_back_from_each_format() {
+    let (folder, node) = Node::alone();
+    write(&node, "create table t (id int primary key, old int, g float8, d date, z timestamptz)");
+    write(
+        &node,
+        "insert into t values (1, 0, 'NaN', 'infinity', '-infinity'),
+         (2, 0, '-inf', '0044-03-15 BC', '10000-01-01 00:00Z'), (3, 0, 1.5, '2026-02-01', null)",
+    );
+    write(&node, "alter table t drop old, add old text default 'new'");
+    write(&node, "alter table t rename g to f");
+    let rows = |table: &str| select(&node, &format!("select * from {table} order by id"));
+    let expected = rows("t");
+    for format in ["ndjson", "csv", "parquet"] {
+        let place = folder.path().join(format).display().to_string();
+        node.run(&["export", "t", "--format", format, "--to", &place]).ok();
+        node.run(&["import", format, &place]).ok();
+        node.run(&["import", "t", &place, "--replace"]).ok();
+        assert_eq!([rows(format), rows("t")], [&*expected; 2], "{format}");
+    }
+    let csv = "id,f,d\n4,Infinity,-infinity\n";
+    node.run_with(&["import", "t", "-", "--format", "csv"], csv.as_bytes()).ok();
+    assert_eq!(select(&node, "select id, f, d from t where id = 4"), csv);
+}
+
+#[test]
+fn an_import_creates_a_typed_table_or_nothing() {
+    let (folder, node) = Node::alone();
+    let file = folder.path().join("shops.csv").display().to_string();
+    let import = |table: &str, text: &str, key: &str| {
+        std::fs::write(&file, text).expect("writes");
+        node.run(&["import", table, &file, "--key", key, "--typed"])
+    };
+    let shops = "land,id,note,opened,price\nde,10,,2026-02-01T10:00:00+01:00,1.5\nde,9,,,2\n";
+    import("t", shops, "{land}-{id}").ok();
+    import("t", "land,id,note,opened,price\nfr,1,new,,\n", "{land}-{id}").ok();
+    let expected =
+        "land,id,note,opened,price\nde,9,,,2\nde,10,,2026-02-01 09:00:00+00,1.5\nfr,1,new,,\n";
+    assert_eq!(
+        select(&node, "select land, id, note, opened::text, price from t order by _key"),
+        expected
+    );
+    assert_eq!(write(&node, "update t set id = id + 2 where land = 'fr'").trim(), "UPDATE 1");
+    import("lines", "n\n1\n1\n", "{_line}").ok();
+    assert_eq!(write(&node, "update lines set n = 2").trim(), "UPDATE 2");
+
+    for (text, key, cause) in [
+        (shops, "{land}", "same key"),
+        (shops, "{price}", "a primary key of type double precision"),
+        ("id\n", "{id}", "at least one row"),
+    ] {
+        let failed = import("u", text, key);
+        assert!(failed.code != 0 && failed.err.contains(cause), "{failed:?}");
+        assert_ne!(node.run(&["table", "describe", "u"]).code, 0);
+    }
+    let piped = node.run_with(&["import", "u", "-", "--key", "{id}", "--typed"], b"{\"id\":1}");
+    assert!(piped.err.contains("pipe"), "{piped:?}");
+    node.run(&["table", "create", "untyped"]).ok();
+    assert!(import("untyped", shops, "{id}").err.contains("set (typed = true)"));
+}
