@@ -12,6 +12,7 @@ use breccia_command::exit::Failure;
 use breccia_command::payload::to_field;
 use breccia_files::Blob;
 use breccia_files::parquet::Reader;
+use breccia_transfer::exported::definition::Definition;
 use breccia_transfer::exported::parquet::{Layout, text_of, write_object};
 use breccia_transfer::exported::{Content, ExportedRow};
 use indicatif::ProgressBar;
@@ -67,6 +68,12 @@ enum Form {
     Export(Layout),
 }
 
+/// Whether an export brings a schema to a table that has no columns yet.
+fn creates_typed_table(reader: &Reader, schema: &Schema) -> bool {
+    let definition = reader.definition().and_then(|json| Definition::read(json.as_bytes()).ok());
+    schema.columns.is_empty() && definition.is_some_and(|it| it.typed.is_some())
+}
+
 /// Opens a file. Without keys it must be an export.
 pub(super) fn open(
     source: &Source,
@@ -109,7 +116,8 @@ pub(super) fn open(
         (types == (ColumnType::Text, ColumnType::Json)).then(|| (at, Restore::default()))
     });
     let restores = restores.collect();
-    let specials = Specials::of(&in_file, &names, &stored, schema);
+    let is_typed = schema.is_typed || schema.is_export && creates_typed_table(&reader, schema);
+    let specials = Specials::of(&in_file, &names, &stored, schema, is_typed);
     let in_table = stored.iter().enumerate().filter(|(_, name)| schema.is_in_table(name));
     let blank = in_table.map(|(at, _)| at).collect();
     let labels = stored.iter().map(|name| Ok(serde_json::to_string(name)? + ":"));

@@ -19,6 +19,7 @@ impl Specials {
         names: &[String],
         stored: &[String],
         schema: &Schema,
+        is_typed: bool,
     ) -> Self {
         use ColumnType::{Date, Float, Json, Text, Timestamp};
         let checked = columns.iter().filter_map(|column| {
@@ -26,7 +27,7 @@ impl Specials {
             let is_kept = matches!(schema.type_in_table(stored.get(at)?), Some(Text | Json));
             // An export has the dates that its table had.
             let is_date = matches!(column.column_type, Date | Timestamp) && !schema.is_export;
-            let is_finite = column.column_type == Float && !schema.is_typed;
+            let is_finite = column.column_type == Float && !is_typed;
             (!is_kept && (is_date || is_finite)).then(|| (at, column.clone()))
         });
         Self { checked: checked.collect(), nulls: schema.nulls.clone() }
