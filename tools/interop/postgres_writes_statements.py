@@ -17,7 +17,7 @@ from postgres_session import Request, Result, type_name
 from postgres_writes_tables import Tables
 from sql_tree import NOTHING, Tree, clause, listed
 
-# Typed tables reject these values as unsupported.
+# Primary keys and `numeric` with a precision reject these values as unsupported.
 UNSTORABLE = re.compile(r"NaN|nfinity| BC|^12345-|^0001-")
 INTEGERS = ("int2", "int4", "int8")
 STRINGS = ("text", "varchar")
@@ -130,7 +130,8 @@ class Statements(Typed):
         if kind in (*INTEGERS, "numeric") and self.chance(0.5):
             return str(self.dice.randrange(-3, 40))
         text = self.choose(self.grammar[f"{kind} values"])
-        return self.text(kind) if UNSTORABLE.search(text) else text
+        is_restricted = kind == "numeric" or any(it.kind == kind for it in self.keys)
+        return self.text(kind) if is_restricted and UNSTORABLE.search(text) else text
 
     def literal(self, kind: str, text: str | None) -> Tree:
         if text is None:
