@@ -276,6 +276,9 @@ impl Files {
             }
             self.bar.suspend(|| notes.iter().for_each(|note| eprintln!("{prefix}{note}")));
             self.wide.extend(rows.wide_columns());
+            if self.import.typed {
+                self.schema.add_file(&rows.seen_names());
+            }
             let columns =
                 self.found.clone().and_then(|found| Ok((found, rows.columns().ok_or(())?)));
             self.found = columns.map(|(found, own)| match found {

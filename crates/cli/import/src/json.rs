@@ -240,6 +240,10 @@ impl Rows for Documents {
         self.members.columns()
     }
 
+    fn seen_names(&self) -> Vec<String> {
+        self.members.names()
+    }
+
     fn wide_columns(&self) -> Vec<String> {
         self.members.wide_columns()
     }

@@ -59,6 +59,11 @@ pub(super) trait Rows: Send {
         None
     }
 
+    /// The names of all columns, including those without values, once all rows are read.
+    fn seen_names(&self) -> Vec<String> {
+        self.names().unwrap_or_default()
+    }
+
     /// Whether the file is an export from which no column of the table is missing.
     fn has_whole_rows(&self) -> bool {
         false

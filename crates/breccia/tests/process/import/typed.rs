@@ -133,6 +133,10 @@ fn an_import_creates_a_typed_table_or_nothing() {
         expected
     );
     assert_eq!(write(&node, "update t set id = id + 2 where land = 'fr'").trim(), "UPDATE 1");
+    let lines = folder.path().join("nulls.ndjson").display().to_string();
+    std::fs::write(&lines, r#"{"id":1,"note":null}"#).expect("writes");
+    node.run(&["import", "nulls", &lines, "--key", "{id}", "--typed"]).ok();
+    assert_eq!(write(&node, "update nulls set note = 'text'").trim(), "UPDATE 1");
     import("lines", "n\n1\n1\n", "{_line}").ok();
     assert_eq!(write(&node, "update lines set n = 2").trim(), "UPDATE 2");
 
