@@ -1,14 +1,20 @@
 //! Typed tables in the catalog, and the installation of their schemas in shards.
 
+use std::time::Duration;
+
 use breccia_ring::slot_of;
-use breccia_schema::{Column, ColumnId, Identity, IdentityKind, Key, Modifier, Schema, Type};
+use breccia_schema::{
+    Alteration, Column, ColumnId, Identity, IdentityKind, Key, Modifier, Schema, Type,
+};
 use breccia_store::{Durability, Engine, Reader, ShardBatch, Transaction, key};
 use breccia_types::{Level, Partition, ShardId, TableId, TableOptions, Timestamp};
 
 use super::{Shard, is_refused};
 use crate::records::Records;
 use crate::rules::typed::identities::CounterChange;
-use crate::rules::typed::{COPY_LEASE, CopySource, Definition, RestoredSchema, TypedChange};
+use crate::rules::typed::{
+    COPY_LEASE, CopySource, Definition, RestoredSchema, TypedChange, history,
+};
 use crate::rules::{self, PassId, PassOrigin, PassResult, PassStep, RulesChange};
 use crate::{MetaRefusal, MetaReply, MetaWrite};
 use breccia_shard::passes::{PassEnd, PassKind};
@@ -29,6 +35,12 @@ fn create(shard: &mut Shard, name: &str) -> TableId {
     let schema = Schema::new(vec![id], Vec::new(), Key::Generated).expect("is valid");
     let definition = Box::new(Definition { options: TableOptions::default(), schema, feed: None });
     id_of(change(shard, TypedChange::Create { name: name.into(), definition }))
+}
+
+fn upgrade(shard: &Shard) {
+    let mut batch = ShardBatch::default();
+    breccia_shard::upgrade::put_level(&mut batch, Level::KNOWN);
+    shard.engine.write(&[(ShardId::META, batch)], Durability::Synced).expect("writes");
 }
 
 fn stage_frozen(shard: &mut Shard, table: TableId) -> TableId {
@@ -130,10 +142,9 @@ fn the_first_rewrite_or_new_column_after_a_recovery_checks_the_rows_first() {
     use PassKind::{Check, Rewrite};
     assert_eq!(phases_after_a_recovery(Schema::packing), [Check, Rewrite, Rewrite]);
     let adding = |old: &Schema| {
-        let column =
-            breccia_schema::Column { name: format!("c{}", old.revision), ..old.columns[0].clone() };
-        let column = breccia_schema::Column { is_not_null: false, identity: None, ..column };
-        old.alter(&[breccia_schema::Alteration::AddColumn { column, fill: None }])
+        let name = format!("c{}", old.revision);
+        let column = Column::new(ColumnId(0), name, Type::INT2, Modifier::NONE);
+        old.alter(&[Alteration::AddColumn { column, fill: None }])
     };
     assert_eq!(phases_after_a_recovery(adding), [Check]);
 }
@@ -141,6 +152,7 @@ fn the_first_rewrite_or_new_column_after_a_recovery_checks_the_rows_first() {
 /// Changes a table twice.
 fn phases_after_a_recovery(change: fn(&Schema) -> breccia_schema::Result<Schema>) -> Vec<PassKind> {
     let mut shard = Shard::founded();
+    upgrade(&shard);
     let table = create(&mut shard, "t");
     let now = Timestamp::from_micros(1_000);
     let mut transaction = Transaction::new(shard.shard.as_ref());
@@ -163,6 +175,23 @@ fn phases_after_a_recovery(change: fn(&Schema) -> breccia_schema::Result<Schema>
         }
     }
     phases
+}
+
+#[test]
+fn a_restore_to_a_moment_learns_that_a_change_has_packed_its_table() {
+    let mut shard = Shard::founded();
+    let schema = Schema::new(Vec::new(), Vec::new(), Key::Generated).expect("is valid");
+    let to = Box::new(schema.alter(&[]).expect("is valid"));
+    let feed = Some(Duration::from_hours(1));
+    let definition = Box::new(Definition { options: TableOptions::default(), schema, feed });
+    let table = id_of(change(&mut shard, TypedChange::Create { name: "t".into(), definition }));
+    upgrade(&shard);
+    let origin =
+        PassOrigin { id: PassId(1), statement: None, user: "u".into(), name: "t".into(), table };
+    let step = PassStep::Alter { origin, from: Some(1), to };
+    shard.write(&MetaWrite::Rules { change: RulesChange::Pass { step } });
+    let last = history::last_change(shard.shard.as_ref(), table, Timestamp::MIN, Timestamp::MAX);
+    assert!(last.expect("reads").and_then(|entry| entry.schema).expect("exists").is_packed);
 }
 
 #[test]
@@ -192,9 +221,7 @@ fn the_commands_of_a_block_have_stable_formats_and_switch_all_names_or_none() {
 #[test]
 fn the_counters_of_dropped_tables_are_bounded_and_still_protect_a_restore() {
     let mut shard = Shard::founded();
-    let mut batch = ShardBatch::default();
-    breccia_shard::upgrade::put_level(&mut batch, Level::KNOWN);
-    shard.engine.write(&[(ShardId::META, batch)], Durability::Synced).expect("writes");
+    upgrade(&shard);
     // These names share one record.
     let hash = |name: &str| slot_of(Partition::WholeKey, name.as_bytes()).get() % 256;
     let names = (0..).map(|number| format!("t{number}")).filter(|name| hash(name) == 7);
