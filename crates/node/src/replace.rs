@@ -1,6 +1,8 @@
 //! Replaces all rows of a table at once: a staged copy is loaded, published, and perhaps rolled
 //! back.
 
+mod retries;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -204,7 +206,7 @@ impl Replacer {
         name: &'a str,
         options: PublishOptions,
     ) -> BoxFuture<'a, Result<Switched, RequestError>> {
-        Box::pin(async move {
+        self.repeat_if_overtaken(name, options.staged, move || async move {
             self.check_replaceable(name).await?;
             if options.keep_previous > KEPT_FOR_MAX {
                 let reason = "it must be at most ten years".to_owned();
@@ -244,7 +246,7 @@ impl Replacer {
         name: &'a str,
         previous: Option<TableId>,
     ) -> BoxFuture<'a, Result<Switched, RequestError>> {
-        Box::pin(async move {
+        self.repeat_if_overtaken(name, previous, move || async move {
             self.check_replaceable(name).await?;
             let missing = || {
                 RequestError::rejected(format!(

@@ -8,7 +8,7 @@ use breccia_node::{Consistency, Named, Node, NodeConfig, PublishOptions};
 use breccia_testkit::cluster::{Cluster, alone, open_again, single, split_all, trimmed};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::kv::{KvWrite, Scan};
-use breccia_types::{RequestError, RequestId, Table, TableOptions};
+use breccia_types::{Actor, RequestError, RequestId, Table, TableOptions};
 use futures::future::join_all;
 
 use crate::support::key;
@@ -177,6 +177,26 @@ async fn only_the_intended_copy_is_published_and_only_if_it_has_rows() {
     assert!(
         node.replacements().stage("redis", Some(TableOptions::default()), false).await.is_err()
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_that_overlaps_its_first_attempt_is_not_rejected() {
+    let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+    load(&node, 0).await;
+    for number in 1..=5 {
+        let mut options = PublishOptions::default();
+        options.staged = Some(stage(&node, number).await.id);
+        let attempts = (0..20).map(async |delay| {
+            tokio::time::sleep(Duration::from_millis(delay)).await;
+            node.replacements().publish("t", options).await
+        });
+        let results = join_all(attempts).await;
+        assert!(results.iter().any(Result::is_ok), "{results:?}");
+        for error in results.into_iter().filter_map(Result::err) {
+            assert_ne!(error.actor(), Actor::Fix, "{error}");
+        }
+        assert_eq!(live_load(&node).await, number);
+    }
 }
 
 /// pegasus#1964.
