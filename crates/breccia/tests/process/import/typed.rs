@@ -141,7 +141,7 @@ fn an_import_creates_a_typed_table_or_nothing() {
     assert_eq!(write(&node, "update lines set n = 2").trim(), "UPDATE 2");
 
     for (text, key, cause) in [
-        (shops, "{land}", "same key"),
+        (shops, "{land}", "repeats the key of line 2"),
         (shops, "{price}", "a primary key of type double precision"),
         ("id\n", "{id}", "at least one row"),
     ] {
