@@ -20,15 +20,15 @@ from postgres_cluster import NODES, secured_cluster
 
 Connection = psycopg.Connection[tuple[Any, ...]]
 
-TABLES = ("migrated", "other")
+TABLES = ("migrated", "other", "spare")
 COLUMNS = "abcde"
 TYPES = ("integer", "bigint", "text", "numeric(6,1)")
 STATEMENTS = 14
 COLUMN_LIST = """
     select table_name, column_name, data_type, is_nullable from information_schema.columns
-    where table_name in ('migrated', 'other') order by table_name, ordinal_position
+    where table_name in ('migrated', 'other', 'spare') order by table_name, ordinal_position
 """
-INDEX_LIST = "select indexdef from pg_indexes where tablename in ('migrated', 'other')"
+INDEX_LIST = "select indexdef from pg_indexes where tablename in ('migrated', 'other', 'spare')"
 
 
 class State(NamedTuple):
@@ -67,9 +67,11 @@ class Generator:
     def statement(self, state: State) -> str:
         table = self.random.choice((*TABLES, TABLES[0]))
         columns = state.columns_of(table)
+        if not columns and state.columns and self.random.random() < 0.5:
+            return f"alter table {self.random.choice(state.columns)[0]} rename to {table}"
         if not columns:
             return f"create table {table} (id integer primary key, a integer, b integer)"
-        kinds = {self.write: 8, self.alteration: 8, self.constraint: 3, self.other: 2}
+        kinds = {self.write: 8, self.alteration: 8, self.constraint: 3, self.other: 3}
         (kind,) = self.random.choices(list(kinds), list(kinds.values()))
         return kind(table, columns, state)
 
@@ -112,6 +114,7 @@ class Generator:
                 f"drop {column}",
                 f"rename {column} to {new}",
                 f"alter {column} drop default, alter {column} type {target} using {column}::{target}",
+                f"alter {column} drop default, alter {column} type text using id + 100",
                 f"alter {column} set not null",
                 f"alter {column} drop not null",
             )
@@ -127,6 +130,8 @@ class Generator:
             (
                 f"alter table {table} add constraint {self.name()} unique ({column})",
                 f"alter table {table} add constraint {self.name()} check (id <> 6)",
+                f"alter table {table} add constraint {self.name()} check (id <> 2) not valid",
+                f"alter table {table} validate constraint {old}",
                 f"alter table {table} drop constraint if exists {old}",
                 "select 1" if is_indexed else f"create index {self.name()} on {table} ({column})",
                 f"alter index if exists {old} rename to {self.name()}",
@@ -139,6 +144,8 @@ class Generator:
             (
                 f"truncate {table}",
                 f"drop table {table}",
+                f"alter table {table} rename to {self.random.choice(TABLES)}",
+                f"alter table {table} rename to {self.random.choice(TABLES)}",
                 f"alter table {table} drop constraint if exists {table}_pkey",
                 f"alter table {table} add primary key (id)",
             )
@@ -180,7 +187,7 @@ class Comparison:
     def round(self, seed: int) -> None:
         generator = Generator(seed)
         self.history.clear()
-        self.run("drop table if exists migrated, other")
+        self.run("drop table if exists migrated, other, spare")
         self.run("create table migrated (id integer primary key, a integer, b integer)")
         self.run("insert into migrated values (1, 10, 7), (2, 20, 7), (3, 30, null)")
         for _ in range(3):

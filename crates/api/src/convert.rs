@@ -107,7 +107,7 @@ impl TryFrom<v1::Table> for Table {
         let is_unknown =
             |column: &&mut v1::Column| column.logical_type.parse::<ColumnType>().is_err();
         options.columns.iter_mut().filter(is_unknown).for_each(|it| it.logical_type.clear());
-        Ok(Self { id: TableId::new(table.id), name: table.name, options: options.try_into()? })
+        Ok(Self::new(TableId::new(table.id), table.name, options.try_into()?))
     }
 }
 
@@ -318,7 +318,7 @@ mod tests {
             key_template: Some("{product}/{store}".into()),
         };
         let options = TableOptions::try_from(sent.clone()).expect("options");
-        let table = Table { id: TableId::new(16), name: "prices".into(), options };
+        let table = Table::new(TableId::new(16), "prices".into(), options);
         let message = v1::Table::from(&table);
         assert_eq!(message.options, Some(sent));
         assert_eq!(Table::try_from(message), Ok(table));

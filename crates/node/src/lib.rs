@@ -139,6 +139,8 @@ pub use report::snapshots::SnapshotMetrics;
 pub use report::status::DAMAGE_PREFIX;
 pub use report::status::{NodeMetrics, NodeStatus, ShardRole, ShardStatus};
 pub use requests::functions::{ModuleStore, NewFunction};
+#[doc(hidden)]
+pub use requests::loads::{LoadPart, Loader};
 pub use requests::members::ImportedPart;
 pub use requests::named::Named;
 pub use requests::reduce::{ReduceMetrics, Reduction};

@@ -15,6 +15,7 @@ use breccia_shard::builds::BuildService;
 use breccia_shard::commit::CommitService;
 use breccia_shard::commit::indexes::IndexService;
 use breccia_shard::kv::KvService;
+use breccia_shard::loads::LoadService;
 use breccia_shard::passes::PassService;
 use breccia_shard::rules::RulesService;
 use breccia_shard::split::SealService;
@@ -226,5 +227,6 @@ fn services() -> Services {
         Arc::new(RulesService) as Arc<dyn Service>,
         Arc::new(BuildService) as Arc<dyn Service>,
         Arc::new(PassService) as Arc<dyn Service>,
+        Arc::new(LoadService) as Arc<dyn Service>,
     ])
 }

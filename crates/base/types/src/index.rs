@@ -206,7 +206,7 @@ mod tests {
             |name: &str, column_type| Column { name: name.into(), column_type, nullable: true };
         let columns = vec![column("a", ColumnType::Text), column("j", ColumnType::Json)];
         let options = TableOptions { columns, ..TableOptions::default() };
-        let table = Table { id: TableId::new(16), name: "t".into(), options };
+        let table = Table::new(TableId::new(16), "t".into(), options);
         for (columns, name, expected) in [
             ("a", None, None),
             ("a", Some("by_a"), None),

@@ -136,7 +136,7 @@ impl Database {
     #[must_use]
     pub fn table(self) -> Table {
         let options = TableOptions { partition: self.partition(), ..TableOptions::default() };
-        Table { id: self.table_id(), name: self.to_string(), options }
+        Table::new(self.table_id(), self.to_string(), options)
     }
 }
 

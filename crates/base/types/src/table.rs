@@ -1,5 +1,6 @@
 //! Tables: a named keyspace with a kind, a partition rule and a retention.
 
+mod reference;
 mod system;
 
 use std::fmt;
@@ -10,12 +11,12 @@ use breccia_monoid::Monoid;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub use self::reference::{TableRef, TableView};
 pub use self::system::*;
 use crate::RequestError;
 pub use crate::column::{Column, ColumnType};
 use crate::id::{Slot, TableId};
 use crate::limits::{KEY_BYTES_MAX, TABLE_NAME_BYTES_MAX};
-use crate::wire::{DecodeError, Reader, Writer};
 
 /// The end of the name of a table's staged copy, which a publish makes live.
 pub const STAGED_SUFFIX: &str = ":next";
@@ -43,6 +44,23 @@ pub struct Table {
     pub name: String,
     /// The options that the table was created with.
     pub options: TableOptions,
+    /// How often the table has been renamed; see [`TableRef::renames`].
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub renames: u32,
+}
+
+impl Table {
+    /// Describes a table that has never been renamed.
+    #[must_use]
+    pub const fn new(id: TableId, name: String, options: TableOptions) -> Self {
+        Self { id, name, options, renames: 0 }
+    }
+}
+
+/// Whether a count can be left out of a serialized record.
+#[must_use]
+pub const fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 /// The options of a table, which are chosen when it is created.
@@ -122,91 +140,6 @@ pub enum RowKind {
     Versioned,
     /// See [`TableKind::Monoid`].
     Monoid,
-}
-
-/// A reference to a table in a command. It is enough to apply the command without a catalog, so
-/// replicas agree even if their views of the catalog differ.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct TableRef {
-    /// The table.
-    pub id: TableId,
-    /// The layout of the table's rows.
-    pub kind: RowKind,
-}
-
-/// A reference to a table in a read. It is enough to read the table without a catalog.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TableView {
-    /// The table.
-    pub id: TableId,
-    /// The layout of the table's rows.
-    pub kind: RowKind,
-    /// The retention, which determines the versions that are hidden.
-    pub retention: Retention,
-}
-
-impl TableRef {
-    /// Writes the table's id and kind.
-    #[inline]
-    pub fn put(self, to: &mut Writer<'_>) {
-        to.put_varint(u64::from(self.id.get()));
-        to.put_u8(match self.kind {
-            RowKind::Plain => 0,
-            RowKind::Versioned => 1,
-            RowKind::Monoid => 2,
-        });
-    }
-
-    /// Reads what [`TableRef::put`] wrote.
-    ///
-    /// # Errors
-    /// [`DecodeError`].
-    #[inline]
-    pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
-        let id = TableId::new(from.take_number()?);
-        let kind = match from.take_u8()? {
-            0 => RowKind::Plain,
-            1 => RowKind::Versioned,
-            2 => RowKind::Monoid,
-            tag => return Err(from.unknown("table kind", tag)),
-        };
-        Ok(Self { id, kind })
-    }
-}
-
-impl TableView {
-    /// Writes the table's id, kind and retention.
-    pub fn put(self, to: &mut Writer<'_>) {
-        TableRef { id: self.id, kind: self.kind }.put(to);
-        to.put_option(self.retention.keep_versions, |to, keep| to.put_varint(u64::from(keep)));
-        to.put_option(self.retention.keep_for, Writer::put_duration);
-    }
-
-    /// Reads what [`TableView::put`] wrote.
-    ///
-    /// # Errors
-    /// [`DecodeError`].
-    pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
-        let TableRef { id, kind } = TableRef::take(from)?;
-        let keep_versions = from.take_option(Reader::take_number)?;
-        let keep_for = from.take_option(Reader::take_duration)?;
-        Ok(Self { id, kind, retention: Retention { keep_versions, keep_for } })
-    }
-}
-
-impl Table {
-    /// Returns the reference to this table that reads use.
-    #[must_use]
-    pub const fn view(&self) -> TableView {
-        let TableRef { id, kind } = self.to_ref();
-        TableView { id, kind, retention: self.options.retention }
-    }
-
-    /// Returns the reference to this table that commands use.
-    #[must_use]
-    pub const fn to_ref(&self) -> TableRef {
-        TableRef { id: self.id, kind: self.options.kind.row_kind() }
-    }
 }
 
 /// The rule that selects the partition key: the part of a key that determines its slot and shard.

@@ -305,6 +305,7 @@ async fn queries(client: &Client) {
     assert_eq!((imported.rows_written, imported.rows_failed), (2_000, 1));
     assert_eq!(imported.failures[0].line, 5_000);
     let nowhere = client.described_table(breccia_client::TableDescription {
+        renames: 0,
         name: "nowhere".into(),
         ..scores.description().clone()
     });

@@ -194,12 +194,10 @@ impl Server {
 
     /// A handle for the table with this name, created without fetching the table's description.
     pub fn rows_of(&self, table: &str) -> Table {
-        let (id, options) = (TableId::default(), TableOptions::default());
-        self.described_table(breccia_client::TableDescription {
-            id,
-            name: table.to_owned(),
-            options,
-        })
+        let options = TableOptions::default();
+        let description =
+            breccia_client::TableDescription::new(TableId::default(), table.to_owned(), options);
+        self.described_table(description)
     }
 
     /// Sends a request and waits for its response.

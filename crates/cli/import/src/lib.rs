@@ -304,9 +304,10 @@ pub async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exit> {
     };
     omissions.check(&import)?;
     let connected = server.connect().await?;
-    let mut report = match import.typed {
-        true => import.run_typed(sources, &omissions, &connected).await?,
-        false => import.run(sources, &omissions, &connected).await?,
+    let mut report = if import.typed {
+        import.run_typed(sources, &omissions, &connected).await?
+    } else {
+        import.run(sources, &omissions, &connected).await?
     };
     report.left_out = omissions.into_findings();
     write_line(&if server.json { serde_json::to_string(&report)? } else { report.to_string() })?;

@@ -2,6 +2,7 @@
 
 mod identities;
 mod indexes;
+mod renames;
 mod tables;
 
 mod draft;
@@ -14,11 +15,12 @@ pub(crate) mod printer;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_postgres_values::{Error, Result, SqlState, Type};
-use breccia_schema::Schema;
+use breccia_schema::{ColumnId, Schema};
 use breccia_types::lock::TableMode;
 use breccia_types::{Partition, TableId, TableOptions};
 
@@ -28,6 +30,7 @@ pub(crate) use names::{not_null_name, object_name};
 use crate::catalog::Relation;
 use crate::syntax::ddl::tree::{CreateTable, Statement};
 use crate::syntax::{self, Token};
+use crate::tree::Expr;
 use crate::{Analyzed, Scope, UserTable};
 
 /// The first words of the statements that [`DdlSyntax`] parses, or rejects by name.
@@ -53,7 +56,6 @@ impl DdlSyntax {
             Statement::CreateTable(_) => "CREATE TABLE",
             Statement::AlterTable { .. } => "ALTER TABLE",
             Statement::CreateSequence { .. } => "CREATE SEQUENCE",
-            Statement::RenameIndex { .. } => "ALTER INDEX",
             Statement::SetValue { .. }
             | Statement::OwnSequence { .. }
             | Statement::RestartSequence { .. } => "ALTER SEQUENCE",
@@ -62,7 +64,7 @@ impl DdlSyntax {
             Statement::Lock { .. } => "LOCK TABLE",
             Statement::CreateIndex(_) => "CREATE INDEX",
             Statement::DropIndexes { .. } => "DROP INDEX",
-            Statement::Hint { tag, .. } => tag,
+            Statement::Rename { tag, .. } | Statement::Hint { tag, .. } => tag,
         }
     }
 
@@ -125,6 +127,8 @@ pub enum Action {
     CreateTable(Box<NewTable>),
     /// Changes the schema of a typed table.
     Alter(Box<SchemaChange>),
+    /// Renames a table. A typed one gets this schema, which keeps the names of its sequences.
+    RenameTable { table: Arc<UserTable>, to: String, schema: Option<Box<Schema>> },
     /// Gives a schema to an untyped table, with this name for its primary key.
     Convert { table: Arc<UserTable>, key_name: String },
     /// Sets the retention of a table's change feed, or turns the feed off.
@@ -169,8 +173,17 @@ pub struct SchemaChange {
     pub schema: Schema,
     /// The partition rule afterward. It differs only if the change copies the table.
     pub partition: Partition,
-    /// Whether a `using` clause asks to truncate strings, which a rewrite cannot do.
-    pub truncates: bool,
+    /// The columns whose values the copy of the table computes, and does not merely cast.
+    pub computed: BTreeMap<ColumnId, Computed>,
+}
+
+/// The source of a column's values in the copy of a table.
+#[derive(Clone, Debug)]
+pub enum Computed {
+    /// The column's default or identity, evaluated for each row.
+    Default,
+    /// An expression over the old row.
+    Using(Expr),
 }
 
 /// Identifies an index.
@@ -249,8 +262,8 @@ pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_
             Action::Lock { tables, mode: *mode, waits: *waits }
         }
         Statement::CreateIndex(create) => planner.create_index(create)?,
-        Statement::RenameIndex { name, if_exists, to } => {
-            planner.rename_index(name, *if_exists, to)?
+        Statement::Rename { tag, name, if_exists, to } => {
+            planner.rename(tag, name, *if_exists, to)?
         }
         Statement::DropIndexes { names, if_exists, .. } => {
             planner.drop_indexes(names, *if_exists)?

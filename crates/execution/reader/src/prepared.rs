@@ -8,7 +8,7 @@ use breccia_postgres_dialect::reading::{Access, Path};
 use breccia_postgres_dialect::{TableColumn, UserTable};
 use breccia_schema::{KeyCodec, Presenter, Schema, committed_revision};
 use breccia_shard::unique::ENTRIES;
-use breccia_types::{Index, Retention, Table, TableView};
+use breccia_types::{Index, Retention, Table};
 
 /// An [`Access`] in terms of the stored table.
 pub(crate) struct Prepared {
@@ -102,7 +102,7 @@ fn field(described: &UserTable, position: usize, table: &Table) -> Option<Field>
 fn entries_of(rows: &Shape) -> Shape {
     let entries = ENTRIES.table;
     Shape {
-        table: TableView { id: entries.id, kind: entries.kind, retention: Retention::default() },
+        table: entries.view(Retention::default()),
         owner: rows.owner,
         revision: rows.revision,
         rewritten: None,

@@ -11,7 +11,9 @@ mod locks;
 mod stored;
 
 use breccia_node::typed::Definition;
-use breccia_postgres_dialect::ddl::{self, Action, Ddl, DdlSyntax, Defined, NewTable};
+use breccia_postgres_dialect::ddl::{
+    self, Action, Ddl, DdlSyntax, Defined, NewTable, SchemaChange,
+};
 use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::{Error, Result, Type};
 use breccia_schema::Change;
@@ -19,6 +21,7 @@ use breccia_types::RequestError;
 use futures::FutureExt;
 
 use self::block::Block;
+use self::locks::Manner;
 use crate::errors::{definite, unknown_outcome};
 use crate::{Request, Statements, error_of};
 
@@ -69,6 +72,7 @@ impl Statements {
             return Ok(done);
         }
         let is_setval = syntax.returned_value().is_some();
+        let is_concurrent = syntax.is_concurrent();
         let syntax = syntax.clone();
         let types = types.to_vec();
         let analyzing = request.compute(move |scope, _| ddl::analyze(&syntax, &types, scope));
@@ -82,7 +86,7 @@ impl Statements {
             request.transaction.map(|transaction| Block { statements, transaction, request });
         let performing = match &block {
             Some(block) => block.perform(action, is_setval).boxed(),
-            None => self.perform_alone(action, request).boxed(),
+            None => self.perform_alone(action, is_concurrent, request).boxed(),
         };
         let result = match request.context().scope(performing).await {
             Ok(None) => Ok(done),
@@ -104,15 +108,25 @@ impl Statements {
     async fn perform_alone(
         &self,
         action: Action,
+        is_concurrent: bool,
         request: Request<'_>,
     ) -> Result<Option<u64>, Failure> {
         let own = self.begin(Isolation::ReadCommitted, request.account);
         let performing = async {
             if !needs_block(&action) {
-                self.lock_for(&action, &own, false, request).await?;
-                return self.perform(action, request).await;
+                let manner = if is_concurrent { Manner::Concurrent } else { Manner::Alone };
+                self.lock_for(&action, &own, manner, request).await?;
+                return match action {
+                    Action::Alter(change) => {
+                        self.alter_online(*change, &own, request).await.map(|()| None)
+                    }
+                    action => self.perform(action, request).await,
+                };
             }
-            reject_id(request, "renaming an index, or changing a primary key or a shard key")?;
+            reject_id(
+                request,
+                "renaming a relation, adding an unvalidated check, or copying a table",
+            )?;
             Block { statements: self, transaction: &own, request }.perform(action, false).await?;
             Ok(self.commit_definitions(&own, request).await.map(|()| None)?)
         };
@@ -138,7 +152,6 @@ impl Statements {
                 }
                 tables.create(&name, definition).await?;
             }
-            Action::Alter(change) => self.alter_schema(*change, request).await?,
             Action::Convert { table, key_name } => {
                 self.convert_table(&table, key_name, request).await?
             }
@@ -161,8 +174,8 @@ impl Statements {
             Action::CreateIndex { index, columns } => {
                 self.create_index(&index, &columns, request).await?
             }
-            Action::RenameIndex { .. } => {
-                return Err(Error::internal("a rename needs a transaction").into());
+            Action::Alter(_) | Action::RenameTable { .. } | Action::RenameIndex { .. } => {
+                return Err(Error::internal("the action needs a transaction").into());
             }
             Action::DropIndexes(indexes) => self.drop_indexes(&indexes).await?,
         }
@@ -173,9 +186,19 @@ impl Statements {
 /// Whether an action has no online form, and so runs as a transaction block.
 fn needs_block(action: &Action) -> bool {
     match action {
-        Action::Alter(change) => matches!(change.schema.change, Some(Change::Rekey { .. })),
-        action => matches!(action, Action::RenameIndex { .. }),
+        Action::Alter(change) => {
+            matches!(change.schema.change, Some(Change::Rekey { .. }))
+                || change.schema.change.is_none() && adds_unvalidated_check(change)
+        }
+        action => matches!(action, Action::RenameTable { .. } | Action::RenameIndex { .. }),
     }
+}
+
+/// Such a check must hold for every write that commits after it, and no pass waits for the others.
+fn adds_unvalidated_check(change: &SchemaChange) -> bool {
+    let old = change.table.schema.iter().flat_map(|schema| &schema.checks);
+    let mut unvalidated = change.schema.checks.iter().filter(|check| check.is_not_valid);
+    unvalidated.any(|new| old.clone().all(|old| old.name != new.name))
 }
 
 /// An id promises that a retry is harmless, but only passes remember it. A second `truncate`, for

@@ -1,16 +1,17 @@
 //! Loads a stream of new rows into a table.
 //!
 //! Few rows are inserted by one commit. A larger load fills a private copy of an empty table and
-//! publishes it, or else spills its rows, unless it is non-atomic. Every row is an edit that fails if
-//! its key exists, so the shards find all duplicates.
+//! publishes it, or else spills its rows, unless it is non-atomic. The shards find all duplicates.
 
 mod block;
+mod packed;
 mod rounds;
 mod source;
 
 use std::sync::Arc;
 
 use breccia_node::Node;
+use breccia_postgres_dialect::write::outdated;
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_schema::Schema;
 use breccia_types::Table;
@@ -28,8 +29,8 @@ use crate::{Request, Statements, error_of};
 /// Batches of rows whose values have the types of their columns.
 pub(crate) type Batches<'a> = BoxStream<'a, Result<Vec<Vec<Value>>>>;
 
-/// Batches of rows that have a value for each column.
-pub(crate) type WholeRows<'a> = BoxStream<'a, Result<Vec<InputRow>>>;
+/// Batches of rows, with their lines and expiries.
+pub(crate) type InputRows<'a> = BoxStream<'a, Result<Vec<InputRow>>>;
 
 /// The rows of a query, and the table that they are for.
 pub(crate) struct Load<'a> {
@@ -63,6 +64,8 @@ pub(crate) struct Destination {
     name: Arc<str>,
     table: Arc<Table>,
     schema: Arc<Schema>,
+    /// Whether the table is a private copy that has never had a row, and so has no stale entries.
+    is_fresh: bool,
 }
 
 impl Statements {
@@ -76,20 +79,27 @@ impl Statements {
         destination.load(load.into_batches(), request)
     }
 
-    /// Fills a private copy, which the caller publishes, or discards after an error. The rows have
-    /// a value for each column.
+    /// Fills a new private copy, which the caller publishes, or discards after an error. The rows have
+    /// values for the columns at these positions.
     pub(crate) fn fill<'a>(
         &self,
         table: &Arc<Table>,
-        schema: &Arc<Schema>,
-        rows: WholeRows<'a>,
+        columns: Vec<usize>,
+        rows: InputRows<'a>,
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<u64>> {
-        let destination = Destination::new(&self.node, &table.name, table, schema);
-        let columns = Vec::from_iter(0..schema.columns.len());
-        let batches = rows.map_ok(move |rows| Batch { columns: columns.clone(), rows });
-        let source = Source::new(destination.clone(), batches.boxed(), request);
-        Box::pin(async move { staged_result(destination.write_all(None, source, request).await) })
+        let node = self.node.clone();
+        let table = Arc::clone(table);
+        Box::pin(async move {
+            let schema = node.catalog().schema_of(table.id).ok_or_else(outdated)?;
+            // The rows of an altered table need not satisfy its unvalidated checks.
+            let schema = Arc::new(schema.validated_only());
+            let destination =
+                Destination::new(&node, &table.name, &table, &schema).into_fresh(table);
+            let batches = rows.map_ok(move |rows| Batch { columns: columns.clone(), rows });
+            let source = Source::new(destination.clone(), batches.boxed(), request);
+            staged_result(destination.write_all(None, source, request).await)
+        })
     }
 }
 
@@ -119,7 +129,13 @@ impl Destination {
             name: name.into(),
             table: Arc::clone(table),
             schema: Arc::clone(schema),
+            is_fresh: false,
         }
+    }
+
+    /// Redirects the rows to a private copy that has never had any.
+    fn into_fresh(self, copy: Arc<Table>) -> Self {
+        Self { table: copy, is_fresh: true, ..self }
     }
 
     pub(crate) fn load<'a>(
@@ -160,7 +176,7 @@ impl Destination {
     ) -> Result<u64> {
         let tables = self.node.typed_tables();
         let copy = tables.stage_load(&self.table).await.map_err(definite)?;
-        let staged = Self { table: Arc::clone(copy.table()), ..self.clone() };
+        let staged = self.clone().into_fresh(Arc::clone(copy.table()));
         let result = staged_result(staged.write_all(Some(first), source, request).await);
         if result.is_err() || request.cancel.is_cancelled() {
             copy.discard().await;

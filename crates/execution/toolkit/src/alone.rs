@@ -54,7 +54,7 @@ impl<S: Send + Sync + 'static> Alone<S> {
     pub(crate) fn new(service: Service<S>, open: OpenService<S>, tables: Tables) -> Self {
         for (id, declared) in (FIRST_USER_TABLE_ID.get()..).zip(tables.into_declared()) {
             let (name, options) = (declared.name.clone(), declared.options.lock().clone());
-            declared.set(Arc::new(Table { id: TableId::new(id), name, options }));
+            declared.set(Arc::new(Table::new(TableId::new(id), name, options)));
         }
         let engine = MemoryEngine::default();
         let machine = machine_of(&engine);

@@ -178,7 +178,7 @@ impl<'a> ShardView<'a> {
         retention: Retention,
     ) -> Result<TableHasher, StoreError> {
         let mut hasher = TableHasher::default();
-        let view = TableView { id, kind: RowKind::Versioned, retention };
+        let view = TableView { id, kind: RowKind::Versioned, renames: 0, retention };
         let reader = TableReader::new(shard, view, self.now);
         reader.visit_all_versions(&ScanRange::default(), None, |found| {
             let VersionRef { key, version, value } = found;

@@ -28,11 +28,22 @@ pub struct TableNames {
     pub(crate) drafts: BTreeMap<TableId, Arc<Draft>>,
 }
 
+/// What a block has done with one name. A name without a table may have been dropped or renamed.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Binding {
-    /// The table that other clients see.
+    /// The live table that has this name for other clients, and that the block has dropped.
+    pub(crate) dropped: Option<TableId>,
+    pub(crate) holder: Option<Holder>,
+}
+
+/// The table that has a name within a block.
+#[derive(Debug, Clone)]
+pub(crate) struct Holder {
+    /// The name under which the catalog has the table and its copy.
+    pub(crate) stored_name: String,
+    /// The live table, unless the block has created the table.
     pub(crate) live: Option<TableId>,
-    /// The table that the block sees. It is kept for as long as this `Arc` has a clone.
+    /// The private copy that the block sees instead. It is kept for as long as this has a clone.
     pub(crate) copy: Option<Arc<TableId>>,
     /// Whether the copy only adds rows, so that the live table must still be empty at the commit.
     pub(crate) must_be_empty: bool,
@@ -41,6 +52,7 @@ pub(crate) struct Binding {
 /// The schema and the indexes that a block has given a live table or a private copy.
 #[derive(Debug, Clone)]
 pub(crate) struct Draft {
+    /// The name that the table has, or last had, in the block.
     pub(crate) name: String,
     /// The revision of the committed schema, if the table is typed.
     pub(crate) revision: Option<u64>,
@@ -80,19 +92,68 @@ impl TableNames {
     /// Returns the private copy that has this name.
     #[must_use]
     pub fn copy(&self, name: &str) -> Option<TableId> {
-        self.bindings.get(name)?.copy.as_deref().copied()
+        self.holder(name)?.copy.as_deref().copied()
     }
 
-    /// Returns the live table that loses this name at the commit.
+    /// Returns the live tables that the commit drops or replaces, with their names.
+    pub fn discarded(&self) -> impl Iterator<Item = (TableId, &str)> {
+        self.bindings.iter().flat_map(|(name, Binding { dropped, holder })| {
+            let replaced = holder.as_ref().filter(|it| it.copy.is_some()).and_then(|it| it.live);
+            dropped.iter().copied().chain(replaced).map(|table| (table, name.as_str()))
+        })
+    }
+
+    /// Whether a name that the block has changed refers to a table.
     #[must_use]
-    pub fn replaced(&self, name: &str) -> Option<TableId> {
-        self.bindings.get(name)?.live
+    pub fn is_held(&self, name: &str) -> bool {
+        self.holder(name).is_some()
     }
 
     /// Returns the tables that the block has altered and still sees, with their names.
     pub fn altered(&self) -> impl Iterator<Item = (TableId, &str)> {
         let all = self.drafts.iter().map(|(id, draft)| (*id, draft.name.as_str()));
-        all.filter(|(id, name)| !self.contains(name) || self.copy(name) == Some(*id))
+        all.filter(|(id, name)| {
+            !self.contains(name) || self.holder(name).and_then(Holder::visible) == Some(*id)
+        })
+    }
+
+    pub(crate) fn holder(&self, name: &str) -> Option<&Holder> {
+        self.bindings.get(name)?.holder.as_ref()
+    }
+
+    /// Returns the name that the table with this name had before the block renamed it.
+    pub(crate) fn stored_name<'n>(&'n self, name: &'n str) -> &'n str {
+        self.holder(name).map_or(name, |holder| &holder.stored_name)
+    }
+
+    /// Takes its name from a table that the block sees.
+    pub(crate) fn take(&mut self, table: &Table) -> Holder {
+        let taken = self.bindings.entry(table.name.clone()).or_default().holder.take();
+        taken.unwrap_or_else(|| Holder {
+            stored_name: table.name.clone(),
+            live: Some(table.id),
+            copy: None,
+            must_be_empty: false,
+        })
+    }
+
+    /// Gives a free name to a table.
+    pub(crate) fn give(&mut self, name: &str, holder: Holder) {
+        if holder.stored_name == name && holder.copy.is_none() {
+            self.bindings.remove(name);
+        } else {
+            self.bindings.entry(name.to_owned()).or_default().holder = Some(holder);
+        }
+    }
+
+    /// Forgets a name whose table was taken, unless other clients see one of ours under it.
+    pub(crate) fn release(&mut self, name: &str) {
+        let mut holders = self.bindings.values().filter_map(|binding| binding.holder.as_ref());
+        if self.bindings.get(name).is_some_and(|it| it.dropped.is_none() && it.holder.is_none())
+            && !holders.any(|holder| holder.live.is_some() && holder.stored_name == name)
+        {
+            self.bindings.remove(name);
+        }
     }
 
     /// Returns the schema that the block has drafted for a table.
@@ -114,12 +175,14 @@ impl TableNames {
             return view.table(name).map(|table| self.drafted(table));
         }
         let unknown = || RequestError::UnknownTable { name: name.to_owned() };
-        let id = self.copy(name).ok_or_else(unknown)?;
+        let holder = self.holder(name).ok_or_else(unknown)?;
         let state = view.known_state()?;
         // A cursor can outlive the commit.
-        let found = state.tables.get(&private_name(name, id)).or_else(|| state.tables.get(name));
-        let table = found.filter(|table| table.id == id).ok_or_else(unknown)?;
-        Ok(self.drafted(Arc::new(Table { name: name.to_owned(), ..Table::clone(table) })))
+        let stored = holder.catalog_name();
+        let mut found = [stored.as_str(), name].into_iter().filter_map(|it| state.tables.get(it));
+        let table =
+            found.find(|table| Some(table.id) == holder.visible()).cloned().ok_or_else(unknown)?;
+        Ok(self.drafted(Arc::new(Table { name: name.to_owned(), ..Table::clone(&table) })))
     }
 
     /// Returns all tables, sorted by name.
@@ -135,6 +198,19 @@ impl TableNames {
         let Some(schema) = self.schema(table.id) else { return table };
         let options = mirrored(table.options.clone(), schema);
         Arc::new(Table { options, ..Table::clone(&table) })
+    }
+}
+
+impl Holder {
+    /// Returns the table that the block sees.
+    pub(crate) fn visible(&self) -> Option<TableId> {
+        self.copy.as_deref().copied().or(self.live)
+    }
+
+    /// Returns the catalog's name for that table.
+    pub(crate) fn catalog_name(&self) -> String {
+        let name = &self.stored_name;
+        self.copy.as_deref().map_or_else(|| name.clone(), |copy| private_name(name, *copy))
     }
 }
 

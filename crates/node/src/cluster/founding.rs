@@ -139,7 +139,7 @@ fn begin_log(batch: &mut ShardBatch, after: Applied, replica: ReplicaId, node: N
 
 fn redis_table() -> Table {
     let options = TableOptions { partition: Partition::HashTag, ..TableOptions::default() };
-    Table { id: REDIS_TABLE_ID, name: REDIS_TABLE.to_owned(), options }
+    Table::new(REDIS_TABLE_ID, REDIS_TABLE.to_owned(), options)
 }
 
 #[cfg(test)]

@@ -112,5 +112,5 @@ impl Range {
 }
 
 pub(super) fn table_ended() -> RequestError {
-    RequestError::FeedChanged { reason: "the table was dropped or replaced".to_owned() }
+    RequestError::FeedChanged { reason: "the table was dropped, replaced or renamed".to_owned() }
 }

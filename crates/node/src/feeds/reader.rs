@@ -234,7 +234,7 @@ impl ChangeReader {
         self.feeds.catalog.check_open()?;
         self.feeds.catalog.check_prefix(&self.table, &self.prefix)?;
         let view = &self.feeds.view;
-        if !view.table(&self.table.name).is_ok_and(|table| table.id == self.table.id) {
+        if !view.table(&self.table.name).is_ok_and(|table| table.to_ref() == self.table.to_ref()) {
             return Err(table_ended());
         }
         let feed = view.feed(self.table.id).filter(|feed| feed.id == self.feed.id);

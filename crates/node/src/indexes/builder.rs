@@ -10,12 +10,13 @@ use breccia_shard::builds::{self, Unfinished};
 use breccia_types::{NodeClock, NodeId, RequestError, ShardId, Timestamp};
 use futures::future::FutureExt;
 use futures::stream::{self, StreamExt};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::BuildMonitor;
 use crate::base::outcome::applied;
 use crate::inspect::Collector;
+use crate::inspect::pace::{Pace, ROWS_USUAL, pause_after};
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
 
@@ -25,10 +26,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TURN: Duration = Duration::from_secs(1);
 /// How long a step may take to be applied.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// In a sweep, or in a shard with other writes, each step is followed by a pause that is this many
-/// times as long.
-const PAUSE_FACTOR: u32 = 2;
-const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The background task that completes indexes.
 pub(crate) struct Builder {
@@ -118,12 +115,14 @@ impl Builder {
         let mut turn = Turn::Idle { shard: id, applied };
         // The least advanced build goes first, so that a small table does not wait for a large one.
         if let Some(build) = builds.into_iter().min_by_key(|it| it.state.rows) {
-            let obstacle = self.lack_of_space(id).await;
-            turn = Turn::Blocked;
-            if obstacle.is_none() {
-                self.advance(shard, build).await?;
-                turn = Turn::Advanced;
-            }
+            let obstacle = self.advance(shard, build).await?.map(|node| {
+                format!(
+                    "the disk of node {node} is nearly full: a build needs 2 % of the disk (128 MiB \
+                     to 2 GiB) free in addition to --disk-reserve; free disk space or lower the \
+                     reserve, and the build resumes automatically"
+                )
+            });
+            turn = if obstacle.is_some() { Turn::Blocked } else { Turn::Advanced };
             self.monitor.record(id, obstacle);
         } else {
             self.monitor.retain(|other| other != id);
@@ -137,45 +136,43 @@ impl Builder {
         Ok(turn)
     }
 
-    /// Describes a replica whose disk is so full that a build could make its node reject writes.
-    async fn lack_of_space(&self, shard: ShardId) -> Option<String> {
-        let node = self.collector.replica_near_reserve(shard, self.node).await?;
-        Some(format!(
-            "the disk of node {node} is nearly full: a build needs 2 % of the disk (128 MiB to \
-             2 GiB) free in addition to --disk-reserve; free disk space or lower the reserve, and \
-             the build resumes automatically"
-        ))
-    }
-
-    /// Proposes steps for one index until it is finished or the turn is over.
-    async fn advance(&self, shard: &LocalShard, work: Unfinished) -> Result<(), RequestError> {
+    /// Proposes steps for one index until it is finished or the turn is over. Returns the node whose
+    /// lack of disk space keeps a build from continuing.
+    async fn advance(
+        &self,
+        shard: &LocalShard,
+        work: Unfinished,
+    ) -> Result<Option<NodeId>, RequestError> {
+        let is_sweep = work.state.is_built();
         let work = Arc::new(work);
         let end = Instant::now() + TURN;
-        let mut position = shard.group.group_status().applied;
+        let mut pace = Pace::new(ROWS_USUAL, builds::STEP_ROWS_MAX);
         while Instant::now() < end && shard.takes_background_work() {
+            // A sweep also runs while the shard's builds are paused.
+            if !is_sweep
+                && let Some(full) = pace.lack_of_space(&self.collector, shard, self.node).await
+            {
+                return Ok(Some(full));
+            }
             let began = Instant::now();
             let now = self.clock.now();
             let own = Arc::clone(&work);
+            let rows_max = pace.rows;
             let planning = shard.read_snapshot(move |rows| {
-                builds::next_step(rows, now, own.table, &own.rule, &own.index)
+                builds::next_step(rows, now, own.table, &own.rule, &own.index, rows_max)
             });
             let Some(step) = planning.await? else { break };
             let deadline = Instant::now() + STEP_TIMEOUT;
             let outcomes =
                 self.collector.router.write(shard.id(), vec![step.command()], deadline).await?;
             applied(shard.id(), outcomes.into_iter().next())?;
-            // A sweep also runs while the shard's builds are paused.
-            if !work.state.is_built() {
+            if is_sweep {
+                pause_after(began).await;
+            } else {
                 self.monitor.record(shard.id(), None);
-            }
-            // The status may not show this step yet, so the expected position never falls back.
-            position = position.next();
-            let reached = shard.group.group_status().applied;
-            if reached > position || work.state.is_built() {
-                position = position.max(reached);
-                sleep(PAUSE_MAX.min(began.elapsed() * PAUSE_FACTOR)).await;
+                pace.follow(shard, began, true).await;
             }
         }
-        Ok(())
+        Ok(None)
     }
 }

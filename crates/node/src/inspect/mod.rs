@@ -4,6 +4,7 @@
 //! tables and keys that the caller may not see.
 
 mod collector;
+pub(crate) mod pace;
 pub(crate) mod protocol;
 mod replicas;
 mod reports;

@@ -182,7 +182,7 @@ impl Passes {
         })
     }
 
-    /// Asks the cluster to stop a pass, which a rewrite ignores. Rows may still change until
+    /// Asks the cluster to stop a pass, which most rewrites ignore. Rows may still change until
     /// [`Passes::wait`] reports the end.
     ///
     /// # Errors

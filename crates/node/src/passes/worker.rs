@@ -15,7 +15,7 @@ use breccia_shard::passes::{
     REPORTED_CHARS_MAX, Work,
 };
 use breccia_store::Transaction;
-use breccia_types::{LogIndex, NodeClock, NodeId, Table, Violation};
+use breccia_types::{NodeClock, NodeId, Table, Violation};
 use futures::future::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::Semaphore;
@@ -27,6 +27,7 @@ use super::status::WAITING_FOR_LOCK;
 use crate::base::meta::MetaLog;
 use crate::base::outcome::applied;
 use crate::inspect::Collector;
+use crate::inspect::pace::{Pace, ROWS_MIN, ROWS_USUAL};
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
 use crate::storage::row_locks::Standing;
@@ -44,21 +45,10 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The age from which a job waits for a part outside the queue for locks. A page in that queue
 /// holds up the writes to all of its rows.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
-/// How often a job asks the shard's replicas for their disk space.
-const SPACE_INTERVAL: Duration = Duration::from_secs(1);
-/// In a shard with other writes, each page is followed by a pause that is this many times as long.
-const PAUSE_FACTOR: u32 = 2;
-const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// The product of a page's rows and the size of the statement, which bounds the time to apply it.
 const PAGE_COST_MAX: usize = 2 << 20;
-/// The smallest limit on the rows of a page.
-const PAGE_ROWS_MIN: usize = 8;
-/// The usual limit on the rows of a page. Row programs on a table without indexes are so cheap that
-/// replicating such pages takes a seventh of their time. They may exceed it while no write waits.
-const PAGE_ROWS_USUAL: usize = 2_048;
-/// The rows of a job's first page. Pages then grow, unless they take longer than [`PAGE_TIME_MAX`].
+/// The rows of a job's first page.
 const PAGE_ROWS_FIRST: usize = 128;
-const PAGE_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The background task that runs passes.
 pub(crate) struct Worker {
@@ -83,12 +73,7 @@ struct Job<'w> {
     definition: Arc<Definition>,
     /// The progress after the last page, or `None` if it must be read.
     progress: Option<Progress>,
-    /// The number of rows in the next page, and the limit that the statement's size sets.
-    rows: usize,
-    rows_max: usize,
-    space_checked_at: Option<Instant>,
-    /// The position of the log if nothing but this job's pages is written to it.
-    position: Option<LogIndex>,
+    pace: Pace,
 }
 
 impl Worker {
@@ -156,17 +141,14 @@ impl<'w> Job<'w> {
         let encoded = &state.rules.wanted.passes.get(&id.phase)?.definition;
         let definition = Definition::decode(encoded.clone()).ok()?;
         let table = state.tables.values().find(|table| table.id == definition.table.id)?;
-        let rows_max = (PAGE_COST_MAX / encoded.len()).clamp(PAGE_ROWS_MIN, PAGE_ROWS_MAX);
+        let rows_max = (PAGE_COST_MAX / encoded.len()).clamp(ROWS_MIN, PAGE_ROWS_MAX);
         Some(Self {
             worker,
             id,
             table: Arc::clone(table),
             definition: Arc::new(definition),
             progress: None,
-            rows: rows_max.min(PAGE_ROWS_FIRST),
-            rows_max,
-            space_checked_at: None,
-            position: None,
+            pace: Pace::new(PAGE_ROWS_FIRST, rows_max),
         })
     }
 
@@ -226,12 +208,12 @@ impl<'w> Job<'w> {
         let memory = Account::new(&worker.memory, 0).reservation();
         memory.grow(2 * PAGE_BYTES_MAX).await.map_err(|error| error.to_string())?;
         // An index can be created or dropped between any two pages.
-        self.rows = self.rows.min(rows_limit(&self.definition.work, self.has_indexes()));
+        self.pace.rows = self.pace.rows.min(rows_limit(&self.definition.work, self.has_indexes()));
         let began = Instant::now();
         let page = self.plan(shard, &before).await?;
         // A last page takes no more space than an ordinary batch, so a small table never waits.
         if self.definition.needs_space() && page.to != self.definition.range.to {
-            self.check_space().await?;
+            self.check_space(shard).await?;
         }
         if self.definition.kind() == PassKind::Check {
             self.claim(shard, &page).await?;
@@ -254,15 +236,10 @@ impl<'w> Job<'w> {
         }
         // The rest of a page that ends early is planned again, so the next one is shorter.
         let is_complete = page.to.as_ref() == Some(&after.cursor.key);
-        let grows = is_complete && began.elapsed() < PAGE_TIME_MAX;
-        let rows = if grows { self.rows * 2 } else { self.rows / 2 };
-        self.rows = rows.clamp(PAGE_ROWS_MIN, self.rows_max);
-        if after.cursor == before.cursor {
+        let is_stuck = after.cursor == before.cursor;
+        self.pace.follow(shard, began, is_complete).await;
+        if is_stuck {
             return Err("other writes keep changing a column that the statement reads".to_owned());
-        }
-        if self.has_other_writes(shard) {
-            self.rows = self.rows.min(PAGE_ROWS_USUAL);
-            sleep(PAUSE_MAX.min(began.elapsed() * PAUSE_FACTOR)).await;
         }
         Ok(())
     }
@@ -295,7 +272,7 @@ impl<'w> Job<'w> {
     }
 
     async fn plan(&self, shard: &LocalShard, progress: &Progress) -> Result<Page, String> {
-        let Self { id, rows, .. } = *self;
+        let Self { id, pace: Pace { rows, .. }, .. } = *self;
         let definition = Arc::clone(&self.definition);
         let table = Arc::clone(&self.table);
         let evaluator = self.worker.monitor.evaluator.lock().clone();
@@ -324,13 +301,13 @@ impl<'w> Job<'w> {
             Err(unreadable) => return self.fail_pass(*unreadable).await,
         };
         if page.to != self.definition.range.to {
-            self.check_space().await?;
+            self.check_space(shard).await?;
         }
         match claim_page(&self.worker.cluster, claims).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(duplicate)) => self.fail_pass(*duplicate).await,
             Err(error) => {
-                self.rows = PAGE_ROWS_MIN.max(self.rows / 2);
+                self.pace.shrink();
                 Err(format!("cannot record the unique values: {error}"))
             }
         }
@@ -352,35 +329,22 @@ impl<'w> Job<'w> {
         Err("it has found a duplicate, or a row that does not fit the schema".to_owned())
     }
 
-    async fn check_space(&mut self) -> Result<(), String> {
-        if self.space_checked_at.is_some_and(|at| at.elapsed() < SPACE_INTERVAL) {
-            return Ok(());
-        }
+    async fn check_space(&mut self, shard: &LocalShard) -> Result<(), String> {
         let Worker { node, collector, .. } = self.worker;
-        if let Some(full) = collector.replica_near_reserve(self.id.shard, *node).await {
-            return Err(format!(
+        self.pace.lack_of_space(collector, shard, *node).await.map_or(Ok(()), |full| {
+            Err(format!(
                 "the disk of node {full} is nearly full; free disk space or lower --disk-reserve, \
                  and the pass resumes automatically"
-            ));
-        }
-        self.space_checked_at = Some(Instant::now());
-        Ok(())
-    }
-
-    /// Whether the shard has applied more than this job's page since the last call.
-    fn has_other_writes(&mut self, shard: &LocalShard) -> bool {
-        let reached = shard.group.group_status().applied;
-        // The status may not show the page yet, so the expected position never falls back.
-        let expected = self.position.unwrap_or(reached).next();
-        self.position = Some(expected.max(reached));
-        reached > expected
+            ))
+        })
     }
 }
 
-/// Returns the limit on the rows of a page in a shard without other writes.
+/// Returns the limit on the rows of a page in a shard without other writes. Row programs on a table
+/// without indexes are so cheap that replicating a usual page takes a seventh of its time.
 fn rows_limit(work: &Work, has_indexes: bool) -> usize {
     let is_cheap = matches!(work, Work::Edit(BulkEdit::Programs { .. })) && !has_indexes;
-    if is_cheap { PAGE_ROWS_MAX } else { PAGE_ROWS_USUAL }
+    if is_cheap { PAGE_ROWS_MAX } else { ROWS_USUAL }
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ impl Coordinator {
         // A table may have been created and written to since the catalog was read.
         for id in found.unknown.difference(&self.catalog().await?) {
             tracing::warn!(table = %id, "deleting the rows of a table that is not in the catalog");
-            let table = Table { id: *id, name: id.to_string(), options: TableOptions::default() };
+            let table = Table::new(*id, id.to_string(), TableOptions::default());
             self.caller.remove_rows(&table).await?;
         }
         let state = self.meta.cluster.known_state()?;

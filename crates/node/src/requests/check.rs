@@ -156,7 +156,7 @@ fn check_version(version: Timestamp, clock: &NodeClock) -> Result<(), RequestErr
     Err(RequestError::InvalidArgument { argument: "version", reason })
 }
 
-const fn check_value(value: &[u8]) -> Result<(), RequestError> {
+pub(crate) const fn check_value(value: &[u8]) -> Result<(), RequestError> {
     if value.len() > VALUE_BYTES_MAX {
         return Err(RequestError::ValueTooLong { bytes: value.len() });
     }

@@ -57,7 +57,7 @@ impl LocalExecutor {
             (owned.read((shard.id(), engine.snapshot().as_ref()), || clock.now()), permit)
         });
         let (page, permit) = reading.await.map_err(malformed)?;
-        found.data.check_table(request.table.id)?;
+        found.data.check_named(request.table.to_ref())?;
         let page = page.map_err(|error| match error {
             ReadError::Store(error) => found.or_retry(found.on_read_error(&error)),
             ReadError::Refused(error) => LocalError::Failed(error),

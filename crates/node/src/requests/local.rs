@@ -256,7 +256,7 @@ impl LocalExecutor {
     ) -> Result<KvReadReply, LocalError> {
         let found = self.readable(shard, wanted).await?;
         let reply = self.read_unlocked(&found, read, wanted).await?;
-        found.data.check_table(read.table.id).map_err(|error| found.or_retry(error))?;
+        found.data.check_named(read.table.to_ref()).map_err(|error| found.or_retry(error))?;
         Ok(reply)
     }
 
@@ -376,7 +376,7 @@ impl LocalExecutor {
         }
         // The slow path knows whether another replica can serve a read that has failed here.
         let Ok(row) = self.get_cached(found, table, key) else { return Ok(None) };
-        found.data.check_table(table.id)?;
+        found.data.check_named(table.to_ref())?;
         let row = row.filter(|_| !found.may_have_skipped_merge(table, version));
         Ok(row.and_then(|row| found.show(table, row)))
     }

@@ -7,6 +7,7 @@ mod disabled;
 mod feeds;
 mod fences;
 pub(crate) mod functions;
+pub(crate) mod loads;
 pub(crate) mod local;
 pub(crate) mod members;
 pub(crate) mod memory;

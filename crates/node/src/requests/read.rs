@@ -13,7 +13,7 @@ use breccia_store::{CachedView, key};
 use breccia_types::access::Keys;
 use breccia_types::kv::{History, Row, Version};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
-use breccia_types::table::{RowKind, TableRef};
+use breccia_types::table::RowKind;
 use breccia_types::{RequestError, Right, ShardId, Slot, Table, TableView, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -223,7 +223,7 @@ impl LocalShard {
     /// [`LocalShard::read`].
     #[inline]
     pub(super) fn show(&self, table: TableView, row: Option<Row>) -> Option<Option<Row>> {
-        let table = TableRef { id: table.id, kind: table.kind };
+        let table = table.to_ref();
         match row {
             Some(mut row) if may_be_typed(table) => {
                 let engine = self.data.engine();

@@ -9,7 +9,7 @@ use breccia_shard::transactions::spills::{Spill, SpillRef, Spills};
 use breccia_store::{CachedView, Reader, StoreError};
 use breccia_types::lock::TableMode;
 use breccia_types::read::{KvRead, ReadOperation};
-use breccia_types::{RequestError, Retention, ShardId, TableId, TableView};
+use breccia_types::{RequestError, Retention, ShardId, TableId};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
@@ -49,7 +49,7 @@ impl LocalExecutor {
             }
         };
         let found = self.readable(shard, Consistency::Linearizable).await?;
-        found.data.check_table(call.table.id)?;
+        found.data.check_named(call.table)?;
         found.check_revision(&call).await?;
         let Some(mut granted) = found.lock_rows(&call).await.map_err(failed)? else {
             return Ok(Bytes::new());
@@ -65,7 +65,7 @@ impl LocalExecutor {
                 keys => ReadOperation::MultiGet { keys: keys.to_vec() },
             };
             let retention = Retention::default();
-            let table = TableView { id: call.table.id, kind: call.table.kind, retention };
+            let table = call.table.view(retention);
             let read = KvRead { table, operation, is_stored: true };
             granted.rows = self.read_own(shard, &read, &call.spills).await?;
             found.check_revision(&call).await?;
@@ -89,7 +89,7 @@ impl LocalExecutor {
             let waited = found.await_pending(claims.collect()).await;
             waited.map_err(|error| not_run(shard, error, self.health.is_closing()))?;
             let reply = self.read_blocking(&found, read, own.to_vec()).await?;
-            found.data.check_table(read.table.id)?;
+            found.data.check_named(read.table.to_ref())?;
             Ok(reply)
         };
         self.read_limits.respond(shard, rows, reply_bytes, encode_read_reply).await

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_meta::rules::typed::private_name;
 use breccia_meta::{MetaReply, MetaWrite};
 use breccia_router::{Consistency, LocalShards};
 use breccia_types::kv::KvWrite;
@@ -157,8 +156,8 @@ impl CatalogHandle {
 
     /// Returns the catalog's name for the table that this handle knows as `name`.
     pub(crate) fn stored_name<'a>(&self, name: &'a str) -> Cow<'a, str> {
-        let copy = self.node.names.as_ref().and_then(|names| names.copy(name));
-        copy.map_or(Cow::Borrowed(name), |copy| private_name(name, copy).into())
+        let holder = self.node.names.as_ref().and_then(|names| names.holder(name));
+        holder.map_or(Cow::Borrowed(name), |holder| holder.catalog_name().into())
     }
 
     /// Like [`Node::refresh`], but a stale read needs no majority: if the meta shard has no leader,

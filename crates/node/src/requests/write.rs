@@ -6,6 +6,7 @@ use std::future::Future;
 use breccia_activity::trace;
 use breccia_router::Followed;
 use breccia_shard::kv;
+use breccia_shard::loads::Loaded;
 use breccia_shard::typed::accepted;
 use breccia_types::kv::{KvReply, KvWrite};
 use breccia_types::{
@@ -19,7 +20,7 @@ use crate::base::context;
 use crate::base::outcome::{applied, no_reply};
 use crate::node::Node;
 use crate::requests::check::{check, slot_of_write};
-use crate::requests::unique;
+use crate::requests::{loads, unique};
 
 /// The commands for one shard, and the slot of each, by which it follows a split. A command without
 /// a slot is for the whole shard.
@@ -75,7 +76,7 @@ impl Node {
     ) -> BoxFuture<'a, Vec<Result<KvReply, RequestError>>> {
         let spelling = self.inner.shared.view.spelling(table.id);
         writes.iter_mut().for_each(|write| spelling.write(write));
-        Box::pin(async move { self.write_imported(table, Vec::from_iter(&writes), None).await })
+        Box::pin(async move { write_each(self, table, Vec::from_iter(&writes), None, false).await })
     }
 
     /// Like [`Node::write_many`]. With a `lease`, a command is neither forwarded nor retried, and
@@ -87,59 +88,9 @@ impl Node {
         table: &'a Table,
         writes: Vec<&'a KvWrite>,
         lease: Option<Instant>,
-    ) -> BoxFuture<'a, Vec<Result<KvReply, RequestError>>> {
-        Box::pin(async move {
-            let mut results: Vec<Option<Result<KvReply, RequestError>>> = Vec::new();
-            results.resize_with(writes.len(), || None);
-            let mut by_shard: BTreeMap<ShardId, ShardWrites> = BTreeMap::new();
-            // With one placement, all commands for a key are in the same batch even during a split.
-            let placement = self.placement();
-            let owned = self.services().check_owner(table);
-            let mut may_write_all = false;
-            for (at, write) in writes.iter().enumerate() {
-                let mut checked = owned.clone();
-                if !may_write_all {
-                    checked = checked.and_then(|()| self.access().check_write(table, write));
-                    // Only the permissions of a user depend on the key.
-                    may_write_all =
-                        checked.is_ok() && write.key().is_some() && self.identity.user().is_none();
-                }
-                let checked = checked.and_then(|()| check(table, write, self.clock()));
-                match checked.and_then(|()| slot_of_write(table, write)) {
-                    Ok(slot) => {
-                        let share = by_shard.entry(placement.shard_of(slot)).or_default();
-                        share.positions.push(at);
-                        share.slots.push(Some(slot));
-                    }
-                    Err(error) => set(&mut results, at, Err(error)),
-                }
-            }
-            if self.inner.shared.view.schema(table.id).is_some_and(|it| it.has_uniques()) {
-                return claim_imported(self, table, &writes, results, lease).await;
-            }
-            let mut waiting = Vec::with_capacity(by_shard.len());
-            for (shard, ShardWrites { positions, slots }) in by_shard {
-                let commands = (commands_at(&writes, &positions), slots);
-                let writing = match lease {
-                    Some(lease) => write_as_leader(self, shard, commands, lease),
-                    None => self.write_shard(shard, commands).boxed(),
-                };
-                waiting.push(async move { (shard, positions, writing.await) });
-            }
-            for (shard, positions, outcomes) in join_all(waiting).await {
-                let mut outcomes = outcomes.map(Vec::into_iter);
-                for at in positions {
-                    let result = match &mut outcomes {
-                        Ok(outcomes) => reply_of(shard, table.id, outcomes.next()),
-                        Err(error) => Err(error.clone()),
-                    };
-                    set(&mut results, at, result);
-                }
-            }
-            unique::defer_unclaimed(&writes, &mut results);
-            let unanswered = || Err(RequestError::Internal { reason: "no reply".into() });
-            results.into_iter().map(|result| result.unwrap_or_else(unanswered)).collect()
-        })
+    ) -> BoxFuture<'a, Vec<Result<(), RequestError>>> {
+        let writing = write_each(self, table, writes, lease, true);
+        writing.map(|results| results.into_iter().map(|it| it.map(drop)).collect()).boxed()
     }
 
     pub(crate) async fn write_everywhere(
@@ -213,6 +164,90 @@ pub(super) async fn write_to_slot(
     reply_of(shard, table.id, outcomes.into_iter().next())
 }
 
+/// Applies writes independently. With `may_load`, the reply to a put may not have its timestamp.
+async fn write_each(
+    node: &Node,
+    table: &Table,
+    writes: Vec<&KvWrite>,
+    lease: Option<Instant>,
+    may_load: bool,
+) -> Vec<Result<KvReply, RequestError>> {
+    let mut results: Vec<Option<Result<KvReply, RequestError>>> = Vec::new();
+    results.resize_with(writes.len(), || None);
+    let mut by_shard: BTreeMap<ShardId, ShardWrites> = BTreeMap::new();
+    // With one placement, all commands for a key are in the same batch even during a split.
+    let placement = node.placement();
+    let owned = node.services().check_owner(table);
+    let mut may_write_all = false;
+    for (at, write) in writes.iter().enumerate() {
+        let mut checked = owned.clone();
+        if !may_write_all {
+            checked = checked.and_then(|()| node.access().check_write(table, write));
+            // Only the permissions of a user depend on the key.
+            may_write_all =
+                checked.is_ok() && write.key().is_some() && node.identity.user().is_none();
+        }
+        let checked = checked.and_then(|()| check(table, write, node.clock()));
+        match checked.and_then(|()| slot_of_write(table, write)) {
+            Ok(slot) => {
+                let share = by_shard.entry(placement.shard_of(slot)).or_default();
+                share.positions.push(at);
+                share.slots.push(Some(slot));
+            }
+            Err(error) => set(&mut results, at, Err(error)),
+        }
+    }
+    if node.inner.shared.view.schema(table.id).is_some_and(|it| it.has_uniques()) {
+        return claim_imported(node, table, &writes, results, lease).await;
+    }
+    let mut waiting = Vec::with_capacity(by_shard.len());
+    for (shard, ShardWrites { positions, slots }) in by_shard {
+        let own = Vec::from_iter(positions.iter().filter_map(|at| writes.get(*at).copied()));
+        let writing = import_into(node, table, shard, (own, slots), (lease, may_load));
+        waiting.push(async move { (positions, writing.await) });
+    }
+    for (positions, written) in join_all(waiting).await {
+        for (at, result) in positions.into_iter().zip(written) {
+            set(&mut results, at, result);
+        }
+    }
+    unique::defer_unclaimed(&writes, &mut results);
+    let unanswered = || Err(RequestError::Internal { reason: "no reply".into() });
+    results.into_iter().map(|result| result.unwrap_or_else(unanswered)).collect()
+}
+
+/// Applies the writes of an import to one shard, as a load if they allow it.
+async fn import_into(
+    node: &Node,
+    table: &Table,
+    shard: ShardId,
+    (writes, slots): (Vec<&KvWrite>, Vec<Option<Slot>>),
+    (lease, may_load): (Option<Instant>, bool),
+) -> Vec<Result<KvReply, RequestError>> {
+    let send = |commands| match lease {
+        Some(lease) => write_as_leader(node, shard, commands, lease),
+        None => node.write_shard(shard, commands).boxed(),
+    };
+    if may_load && let Some(load) = loads::of_import(node, table, shard, writes.iter().copied()) {
+        let sent = send((vec![load], slots.iter().copied().take(1).collect())).await;
+        let reply = sent.and_then(|outcomes| applied(shard, outcomes.into_iter().next()));
+        match reply.map(Loaded::decode) {
+            Ok(Ok(Loaded::Stored)) => {
+                return vec![Ok(KvReply::Done { version: node.clock().now() }); writes.len()];
+            }
+            // The puts find out what has changed.
+            Ok(_) => {}
+            Err(error) => return vec![Err(error); writes.len()],
+        }
+    }
+    match send((commands_of(&writes), slots)).await {
+        Ok(outcomes) => {
+            outcomes.into_iter().map(|it| reply_of(shard, table.id, Some(it))).collect()
+        }
+        Err(error) => vec![Err(error); writes.len()],
+    }
+}
+
 /// Applies the writes that have no result yet to a table with unique constraints. A transaction
 /// could commit after a lease has ended, so the client must send such rows again without one.
 async fn claim_imported(
@@ -236,11 +271,10 @@ async fn claim_imported(
         .collect()
 }
 
-/// Encodes the writes at these positions into one allocation.
-fn commands_at(writes: &[&KvWrite], positions: &[usize]) -> Vec<Command> {
-    let writes = positions.iter().filter_map(|at| writes.get(*at));
-    let mut encoded = Vec::with_capacity(writes.clone().map(|write| write.bytes() + 32).sum());
-    let mut lengths = Vec::with_capacity(positions.len());
+/// Encodes writes into one allocation.
+fn commands_of(writes: &[&KvWrite]) -> Vec<Command> {
+    let mut encoded = Vec::with_capacity(writes.iter().map(|write| write.bytes() + 32).sum());
+    let mut lengths = Vec::with_capacity(writes.len());
     for write in writes {
         let start = encoded.len();
         kv::codec::append_write(&mut encoded, write);

@@ -5,6 +5,7 @@
 
 mod selection;
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,10 +13,11 @@ use std::time::Duration;
 
 use breccia_backup::Summary;
 use breccia_meta::ClusterState;
+use breccia_meta::rules::typed::history;
 use breccia_shard::changes::Feed;
 use breccia_shard::machine::read_applied;
 use breccia_store::{Durability, Engine, ShardBatch, SlotFilter, SlotRules};
-use breccia_types::{ShardId, Table, Timestamp, instant};
+use breccia_types::{ShardId, Table, TableId, Timestamp, instant};
 
 use self::selection::Selection;
 use super::blocking::Blocking;
@@ -33,6 +35,13 @@ pub(super) struct Interval {
     pub(super) moment: Timestamp,
     pub(super) earlier: Summary,
     later: Summary,
+}
+
+/// The first backup after a moment.
+pub(super) struct LaterBackup {
+    pub(super) interval: Interval,
+    fetcher: Fetcher,
+    scratch: Blocking<Scratch>,
 }
 
 /// The later backup, from which changes are applied to the earlier one.
@@ -76,14 +85,46 @@ impl Interval {
     }
 }
 
-impl Replay {
-    /// Opens the later backup. `state` is that of the earlier one.
+impl LaterBackup {
+    /// Opens the backup, and fetches its meta shard.
     pub(super) async fn open(
-        (source, interval): (BackupSource, Interval),
-        state: &ClusterState,
-        table: Arc<Table>,
+        source: BackupSource,
+        interval: Interval,
         scratch_dir: PathBuf,
     ) -> Result<Self, RestoreError> {
+        let source = BackupSource { number: Some(interval.later.number), ..source };
+        let mut fetcher = source.open().await?;
+        let shards = fetcher.data_shards();
+        let scratch = Blocking::with_room_for(scratch_dir, &fetcher, &shards, Some(0)).await?;
+        scratch.load(&mut fetcher, ShardId::META).await?;
+        Ok(Self { interval, fetcher, scratch })
+    }
+
+    /// Returns the names at the moment of the tables that were renamed after the backup in `earlier`.
+    pub(super) async fn new_names(
+        &self,
+        earlier: &Blocking<Scratch>,
+    ) -> Result<BTreeMap<TableId, String>, RestoreError> {
+        let applied =
+            earlier.run(|it| Ok(read_applied(it.engine.open_shard(ShardId::META)?.as_ref())?));
+        let since = applied.await?.timestamp;
+        let moment = self.interval.moment;
+        let of = self.fetcher.shard(ShardId::META);
+        let reading = self.scratch.run(move |scratch| {
+            let meta = scratch.engine.open_shard(ShardId::META)?;
+            history::last_changes(meta.as_ref(), since, moment).map_err(|it| of.meta_error(it))
+        });
+        let changes = reading.await?.into_iter();
+        Ok(changes.filter_map(|(table, change)| Some((table, change.name?))).collect())
+    }
+
+    /// Prepares to apply the changes of a table. `state` is that of the earlier backup.
+    pub(super) fn replay(
+        self,
+        state: &ClusterState,
+        table: Arc<Table>,
+    ) -> Result<Replay, RestoreError> {
+        let Self { interval, fetcher, scratch } = self;
         let Some(feed) = state.rules.wanted.feeds.get(&table.id).map(|feed| feed.id) else {
             return Err(interval.not_covered(&format!(
                 "table {} had no change feed in the last backup before that moment (`breccia table \
@@ -91,18 +132,17 @@ impl Replay {
                 table.name
             )));
         };
-        let later = BackupSource { number: Some(interval.later.number), ..source }.open().await?;
-        let shards = later.data_shards();
-        let scratch = Blocking::with_room_for(scratch_dir, &later, &shards, Some(0)).await?;
-        Ok(Self { interval, later, scratch, table, feed, parent: None })
+        Ok(Replay { interval, later: fetcher, scratch, table, feed, parent: None })
     }
+}
 
+impl Replay {
     /// Brings the schema of the earlier backup forward to the moment.
     pub(super) async fn advance(
-        &mut self,
+        &self,
         schema: RecordedSchema,
     ) -> Result<RecordedSchema, RestoreError> {
-        schema.advance(&self.scratch, &mut self.later, self.interval.moment).await
+        schema.advance(&self.scratch, &self.later, self.interval.moment).await
     }
 
     /// The shards of the later backup, in the order of their slots.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_backup::{Backup, Progress, Repository, Summary};
-use breccia_types::{ClusterId, Level, ShardId};
+use breccia_types::{ClusterId, Level, ShardId, TableId};
 use futures::future::BoxFuture;
 
 use super::blocking::on_disk;
@@ -25,6 +25,9 @@ pub struct BackupSource {
     /// The cluster that made the backup. Defaults to the cluster that the store's URL names, or to
     /// the only cluster in the store.
     pub cluster: Option<ClusterId>,
+    /// The table that has the requested name in a running cluster. If a backup of that cluster has
+    /// the table under an earlier name, it is opened instead of the table with the requested name.
+    pub live_table: Option<(ClusterId, TableId)>,
 }
 
 /// The progress of a restore or a verification.
@@ -53,7 +56,7 @@ impl BackupSource {
     /// Selects the backup with this number, or the newest complete one.
     #[must_use]
     pub const fn new(repository: Repository, number: Option<u64>) -> Self {
-        Self { repository, number, cluster: None }
+        Self { repository, number, cluster: None, live_table: None }
     }
 
     /// Opens the backup, and checks its format, its key and its feature level.

@@ -1,11 +1,12 @@
 //! Reads one table from a backup.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_backup::Summary;
+use breccia_meta::ClusterState;
 use breccia_meta::rules::typed::{RestoredSchema, is_private};
 use breccia_redis::batch;
 use breccia_redis::transfer::{PART_MEMBERS_MAX, export_command};
@@ -14,13 +15,14 @@ use breccia_store::Engine;
 use breccia_types::kv::{Page, Row, RowVersion, Scan};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::redis::Database;
-use breccia_types::{Index, ShardId, Table, TableKind, Timestamp, Violation};
+use breccia_types::table::live_name;
+use breccia_types::{Index, ShardId, Table, TableId, TableKind, Timestamp, Violation};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::blocking::Blocking;
 use super::error::RestoreError;
-use super::moment::{Interval, Replay};
+use super::moment::{Interval, LaterBackup, Replay};
 use super::scratch::Scratch;
 use super::source::{BackupSource, Fetcher, OnProgress};
 use super::typed::{RecordedSchema, TypedRows};
@@ -120,25 +122,24 @@ impl BackupTable {
             Blocking::with_room_for(scratch_dir.clone(), &fetcher, &shards, Some(0)).await?;
         let finding = async {
             let state = scratch.load_state(&mut fetcher).await?;
-            // Every Redis database exists, even before its table is first used.
-            let database = || Database::named(&name).map(|database| database.table().into());
-            let table = state.tables.get(&name).cloned().or_else(database);
-            let table = table.ok_or_else(|| match &interval {
-                Some(interval) => interval.not_covered(&format!(
-                    "the last backup before that moment has no table named {name}"
-                )),
-                None => RestoreError::UnknownTable { backup, name: name.clone() },
+            let cluster = fetcher.summary().cluster;
+            let live = source.live_table.filter(|(own, _)| *own == cluster).map(|(_, id)| id);
+            let Some(interval) = interval else {
+                let table = find(&state, &name, live, &BTreeMap::new());
+                let table = table.ok_or(RestoreError::UnknownTable { backup, name })?;
+                let schema = RecordedSchema::read(&scratch, &fetcher, &state, table.id).await?;
+                return Ok((state, table, None, schema));
+            };
+            let later = LaterBackup::open(source, interval, scratch_dir).await?;
+            let table = find(&state, &name, live, &later.new_names(&scratch).await?);
+            let table = table.ok_or_else(|| {
+                let cause = format!("the last backup before that moment has no table named {name}");
+                later.interval.not_covered(&cause)
             })?;
-            let mut schema = RecordedSchema::read(&scratch, &fetcher, &state, table.id).await?;
-            let mut replay = None;
-            if let Some(interval) = interval {
-                let opening =
-                    Replay::open((source, interval), &state, Arc::clone(&table), scratch_dir);
-                let mut opened = Box::new(opening.await?);
-                schema = opened.advance(schema).await?;
-                replay = Some(opened);
-            }
-            Ok((state, table, replay, schema))
+            let replay = Box::new(later.replay(&state, Arc::clone(&table))?);
+            let schema = RecordedSchema::read(&scratch, &fetcher, &state, table.id).await?;
+            let schema = replay.advance(schema).await?;
+            Ok((state, table, Some(replay), schema))
         };
         match finding.await {
             Ok((state, mut table, replay, schema)) => {
@@ -288,6 +289,24 @@ impl BackupTable {
             restore,
         }
     }
+}
+
+/// Finds a table in a backup: the one that is `live` under the name now, or else the one that had the
+/// name after some tables had got `new_names`.
+fn find(
+    state: &ClusterState,
+    name: &str,
+    live: Option<TableId>,
+    new_names: &BTreeMap<TableId, String>,
+) -> Option<Arc<Table>> {
+    let tables = || state.tables.values();
+    // A copy that has been published since is not the table.
+    let is_live = |table: &Table| live_name(&table.name).is_none() && !is_private(&table.name);
+    let renamed = tables().find(|table| Some(table.id) == live && is_live(table));
+    let named = || tables().find(|table| new_names.get(&table.id).unwrap_or(&table.name) == name);
+    // Every Redis database exists, even before its table is first used.
+    let database = || Database::named(name).map(|database| database.table().into());
+    renamed.or_else(named).cloned().or_else(database)
 }
 
 /// The rows or versions of a table in a backup.

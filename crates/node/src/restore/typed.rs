@@ -9,7 +9,7 @@ use std::sync::Arc;
 use breccia_meta::ClusterState;
 use breccia_meta::rules::typed::identities::{self, Counter};
 use breccia_meta::rules::typed::{RestoredSchema, history, mirrored, renamed_columns};
-use breccia_schema::{Change, Schema, Value};
+use breccia_schema::{Change, Error, PackedRow, Schema, SqlState, Value};
 use breccia_shard::machine::read_applied;
 use breccia_shard::typed::RowCodec;
 use breccia_store::Engine;
@@ -63,19 +63,19 @@ impl RecordedSchema {
         reading.await
     }
 
-    /// Follows the schema changes up to a moment, which a later backup has recorded.
+    /// Follows the schema changes up to a moment. `scratch` must have the meta shard of a later
+    /// backup.
     pub(super) async fn advance(
         mut self,
         scratch: &Blocking<Scratch>,
-        later: &mut Fetcher,
+        later: &Fetcher,
         moment: Timestamp,
     ) -> Result<Self, RestoreError> {
-        scratch.load(later, ShardId::META).await?;
         let of = later.shard(ShardId::META);
         let reading = scratch.run(move |scratch| {
             let meta = scratch.engine.open_shard(ShardId::META)?;
-            let change = history::last_change(meta.as_ref(), self.table, self.applied, moment);
-            if let Some(change) = change.map_err(|it| of.meta_error(it))? {
+            let changes = history::last_changes(meta.as_ref(), self.applied, moment);
+            if let Some(change) = changes.map_err(|it| of.meta_error(it))?.remove(&self.table) {
                 self.schema = change.schema;
             }
             // Rows that were deleted by the moment may have used further values.
@@ -100,7 +100,7 @@ impl RecordedSchema {
         let counters =
             schema.columns.iter().filter_map(|it| Counter::of(it, &self.counters)).collect();
         let restored = RestoredSchema { schema, counters };
-        Some(TypedRows { codec: RowCodec::new(Arc::new(of_rows)), restored })
+        Some(TypedRows { codec: RowCodec::new(Arc::new(of_rows.validated_only())), restored })
     }
 }
 
@@ -131,6 +131,12 @@ impl TypedRows {
         must_fit: bool,
     ) -> Result<(), Box<Violation>> {
         if must_fit {
+            let last_id = self.codec.schema().last_column_id;
+            if PackedRow::parse(row).is_ok_and(|row| row.highest_id() > last_id) {
+                let message = "the row has more columns than its table";
+                let error = Error::new(SqlState::UNDEFINED_COLUMN, message);
+                return Err(self.codec.violation(&error, key));
+            }
             self.codec.admit(key, row)?;
         }
         if let Ok(Some(rewritten)) = self.codec.rewrite(key, row) {

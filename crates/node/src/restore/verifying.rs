@@ -249,7 +249,7 @@ mod tests {
         engine.write(&[(of.shard, batch)], Durability::Synced).expect("writes");
         let kind = kind.parse().expect("a kind");
         let options = TableOptions { kind, ..TableOptions::default() };
-        let table = Arc::new(Table { id: TABLE, name: "t".to_owned(), options });
+        let table = Arc::new(Table::new(TABLE, "t".to_owned(), options));
         let (at, stop) = (Timestamp::from_micros(10), CancellationToken::new());
         RowChecker { tables: [(TABLE, table)].into(), at, stop }.read(shard.as_ref(), of)
     }

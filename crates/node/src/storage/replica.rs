@@ -10,6 +10,7 @@ use breccia_shard::commit::CommitCounts;
 use breccia_shard::transactions::Locks;
 use breccia_shard::{DroppedTables, ShardMachine, requests};
 use breccia_store::{RowMarks, ShardEngine, StoreError};
+use breccia_types::table::TableRef;
 use breccia_types::{Level, RequestError, ShardId, TableId, Timestamp};
 use parking_lot::RwLock;
 
@@ -243,5 +244,14 @@ impl ShardData {
             true => Err(RequestError::TableDropped { id: table }),
             false => Ok(()),
         }
+    }
+
+    /// Like [`ShardData::check_table`], and also fails if the table was renamed after a request had
+    /// found it.
+    pub(crate) fn check_named(&self, table: TableRef) -> Result<(), RequestError> {
+        if self.dropped.load().rejects(table) {
+            return Err(RequestError::TableDropped { id: table.id });
+        }
+        Ok(())
     }
 }

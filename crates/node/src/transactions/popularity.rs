@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     fn edits(slots: [u16; 2]) -> [PlacedStep; 2] {
-        let table = TableRef { id: TableId::default(), kind: RowKind::Plain };
+        let table = TableRef::new(TableId::default(), RowKind::Plain);
         let step = Step::Edit(Edit::new(table, Bytes::new(), Arc::default()));
         slots.map(|slot| PlacedStep { index: 0, slot: Slot::from_crc(slot), step: step.clone() })
     }

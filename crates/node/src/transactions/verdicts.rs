@@ -36,7 +36,7 @@ const KEY: Bytes = Bytes::from_static(b"migration");
 
 static TABLE: LazyLock<Arc<Table>> = LazyLock::new(|| {
     let name = "(migrations)".to_owned();
-    Arc::new(Table { id: VERDICTS_TABLE_ID, name, options: TableOptions::default() })
+    Arc::new(Table::new(VERDICTS_TABLE_ID, name, TableOptions::default()))
 });
 
 /// The step that decides a prepared migration, unless another one has done so first.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use breccia_meta::rules::typed::{BlockChange, COPY_LEASE, TypedChange};
 use breccia_schema::Schema;
+use breccia_types::redis::Database;
 use breccia_types::table::check_name;
 use breccia_types::{Partition, RequestError, Table, TableId};
 use futures::future::BoxFuture;
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{BUSY, Definition, TypedTables, check_schema, table_of, write_of};
-use crate::base::names::{Binding, TableNames};
+use crate::base::names::{Holder, TableNames};
 use crate::base::outcome::definite;
 
 type Leases = Mutex<BTreeMap<TableId, Weak<TableId>>>;
@@ -71,8 +72,9 @@ impl BlockTables {
             let definition = Box::new(definition);
             let creator = self.tables.catalog.user().map(str::to_owned);
             let create = BlockChange::Create { name: name.to_owned(), definition, creator };
-            let copy = self.stage(name, create).await?;
-            names.bindings.entry(name.to_owned()).or_default().copy = Some(copy);
+            let copy = Some(self.stage(name, create).await?);
+            let stored_name = name.to_owned();
+            names.give(name, Holder { stored_name, live: None, copy, must_be_empty: false });
             names.table(&self.tables.meta.cluster, name)
         })
     }
@@ -89,7 +91,7 @@ impl BlockTables {
     ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
             let name = &table.name;
-            let mut binding = binding_of(names, table);
+            let mut must_be_empty = names.holder(name).is_some_and(|it| it.must_be_empty);
             let mut schema = names.schema(table.id).map(|draft| Box::new(draft.copied(draft)));
             let mut partition = None;
             let mut restarts_identities = false;
@@ -97,12 +99,12 @@ impl BlockTables {
                 CopyPurpose::Truncate { restarts_identities: restarts } => {
                     self.check_removal(names, name).await?;
                     restarts_identities = restarts;
-                    binding.must_be_empty = false;
+                    must_be_empty = false;
                 }
                 CopyPurpose::Load => {
                     self.tables.catalog.check_writer(name)?;
                     check_name(name)?;
-                    binding.must_be_empty = true;
+                    must_be_empty = true;
                 }
                 CopyPurpose::Rewrite(target, rule) => {
                     self.check_removal(names, name).await?;
@@ -115,15 +117,16 @@ impl BlockTables {
             let indexes = schema.as_deref().map(|to| self.followed_indexes(names, original, to));
             let indexes = indexes.or_else(|| Some(names.drafts.get(&original)?.indexes.clone()));
             let copy = BlockChange::Copy {
-                name: name.clone(),
+                name: names.stored_name(name).to_owned(),
                 original,
                 schema,
                 partition,
                 restarts_identities,
             };
-            binding.copy = Some(self.stage(name, copy).await?);
+            let copy = Some(self.stage(name, copy).await?);
             forget_copy(names, table);
-            names.bindings.insert(name.clone(), binding);
+            let holder = names.take(table);
+            names.give(name, Holder { copy, must_be_empty, ..holder });
             let copy = names.table(&self.tables.meta.cluster, name)?;
             if let Some(indexes) = indexes {
                 self.draft_of(names, &copy)?.indexes = indexes;
@@ -144,29 +147,58 @@ impl BlockTables {
         Box::pin(async move {
             self.check_removal(names, &table.name).await?;
             self.tables.catalog.check_changeable()?;
-            let live = binding_of(names, table).live;
             forget_copy(names, table);
+            let Holder { stored_name, live, .. } = names.take(table);
             if live.is_some() {
-                names.bindings.insert(table.name.clone(), Binding { live, ..Binding::default() });
-            } else {
-                names.bindings.remove(&table.name);
+                names.bindings.entry(stored_name).or_default().dropped = live;
             }
+            names.release(&table.name);
+            Ok(())
+        })
+    }
+
+    /// Gives a table a name that is free in the block. The caller needs every permission on the
+    /// table, because the grants on the new name will apply to it.
+    ///
+    /// # Errors
+    /// [`RequestError::TableExists`], [`RequestError::InvalidTable`], or as [`TypedTables::drop`].
+    pub fn rename<'a>(
+        &'a self,
+        names: &'a mut TableNames,
+        table: &'a Table,
+        to: &'a str,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            let TypedTables { catalog, meta, .. } = &self.tables;
+            self.check_removal(names, &table.name).await?;
+            catalog.check_rules_change(to).await?;
+            catalog.check_changeable()?;
+            check_name(to)?;
+            if names.table(&meta.cluster, to).is_ok() || Database::named(to).is_some() {
+                return Err(RequestError::TableExists { name: to.to_owned() });
+            }
+            if let Some(draft) = names.drafts.get_mut(&table.id) {
+                to.clone_into(&mut Arc::make_mut(draft).name);
+            }
+            let holder = names.take(table);
+            names.give(to, holder);
+            names.release(&table.name);
             Ok(())
         })
     }
 
     /// Whether a copy draws its identities from the counters of a live table.
     #[must_use]
-    pub fn shares_identities(&self, copy: &Table) -> bool {
-        self.tables.meta.cluster.state().is_some_and(|state| {
-            let typed = &state.rules.typed;
-            let live = state.tables.get(&copy.name);
-            live.is_some_and(|live| typed.family(live.id) == typed.family(copy.id))
-        })
+    pub fn shares_identities(&self, names: &TableNames, copy: &Table) -> bool {
+        let live = names.holder(&copy.name).and_then(|holder| holder.live);
+        let found = self.tables.meta.cluster.state().zip(live);
+        found
+            .is_some_and(|(it, live)| it.rules.typed.family(live) == it.rules.typed.family(copy.id))
     }
 
     async fn check_removal(&self, names: &TableNames, name: &str) -> Result<(), RequestError> {
-        if names.copy(name).is_some() {
+        // A table that has been copied or renamed has passed the other checks.
+        if names.is_held(name) {
             return self.tables.catalog.check_rules_change(name).await;
         }
         self.tables.check_existing(&[name.to_owned()]).await.map(drop)
@@ -190,11 +222,6 @@ fn forget_copy(names: &mut TableNames, table: &Table) {
     if names.copy(&table.name) == Some(table.id) {
         names.drafts.remove(&table.id);
     }
-}
-
-fn binding_of(names: &TableNames, table: &Table) -> Binding {
-    let unchanged = || Binding { live: Some(table.id), ..Binding::default() };
-    names.bindings.get(&table.name).cloned().unwrap_or_else(unchanged)
 }
 
 /// One command serves all copies, because every command makes all nodes reload the cluster state.

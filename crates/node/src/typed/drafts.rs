@@ -153,7 +153,7 @@ impl BlockTables {
             let continues =
                 lease.installed.swap(Lease::UNKNOWN, Ordering::Relaxed) != Lease::UNSENT;
             let draft = MigrationStep::Draft {
-                name: name.clone(),
+                name: names.stored_name(name).to_owned(),
                 table,
                 owner,
                 lease: lease.id,

@@ -1,10 +1,10 @@
 //! Publishes the definitions of a transaction block.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use breccia_meta::rules::typed::migrations::{Migration, MigrationStep, Migrator, TableAlteration};
-use breccia_meta::rules::typed::{Switch, TypedChange};
+use breccia_meta::rules::typed::{Rename, Switch, TypedChange};
 use breccia_meta::rules::{PassId, PassOrigin};
 use breccia_meta::{MetaRefusal, MetaReply};
 use breccia_schema::Schema;
@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 
 use super::BlockTables;
 use crate::base::meta::{random_pass_id, table_error};
-use crate::base::names::{Lease, TableNames, write_of_step};
+use crate::base::names::{Binding, Lease, TableNames, write_of_step};
 use crate::base::outcome::definite;
 
 impl BlockTables {
@@ -29,13 +29,16 @@ impl BlockTables {
         Box::pin(async move {
             let tables = &self.tables;
             tables.check_ready().await?;
-            for (name, binding) in &names.bindings {
-                let Some(copy) = names.copy(name).filter(|_| binding.must_be_empty) else {
+            for name in names.all() {
+                let loaded = names.holder(name).filter(|holder| holder.must_be_empty);
+                let Some(copy) = loaded.and(names.copy(name)) else {
                     tables.catalog.check_rules_change(name).await?;
                     continue;
                 };
                 tables.catalog.check_writer(name)?;
-                let Ok(live) = tables.meta.cluster.table(name) else { return Ok(None) };
+                let Ok(live) = tables.meta.cluster.table(names.stored_name(name)) else {
+                    return Ok(None);
+                };
                 match tables.freeze_if_empty(&live, copy).await {
                     Ok(true) => {}
                     Ok(false) | Err(RequestError::TableDropped { .. }) => return Ok(None),
@@ -47,9 +50,9 @@ impl BlockTables {
                 tables.catalog.check_rules_change(name).await?;
                 alterations.extend(self.alteration(names, table));
             }
-            let switch = |name: &str| Switch { live: names.replaced(name), copy: names.copy(name) };
             Ok(Some(Migration {
-                switches: names.all().map(|name| (name.to_owned(), switch(name))).collect(),
+                switches: switches(names),
+                renames: renames(names),
                 alterations,
                 leases: leases(names).filter(|it| it.is_sent()).map(|it| it.id).collect(),
             }))
@@ -150,6 +153,24 @@ impl BlockTables {
     }
 }
 
+fn switches(names: &TableNames) -> BTreeMap<String, Switch> {
+    let switches = names.bindings.iter().filter_map(|(name, Binding { dropped, holder })| {
+        let in_place = holder.as_ref().filter(|holder| holder.stored_name == *name);
+        let live = dropped.or(in_place.and_then(|holder| holder.live));
+        let copy = names.copy(name);
+        live.or(copy).map(|_| (name.clone(), Switch { live, copy }))
+    });
+    switches.collect()
+}
+
+fn renames(names: &TableNames) -> Vec<Rename> {
+    let renames = names.all().filter_map(|to| {
+        let holder = names.holder(to).filter(|holder| holder.stored_name != to)?;
+        Some(Rename { table: holder.live?, from: holder.stored_name.clone(), to: to.to_owned() })
+    });
+    renames.collect()
+}
+
 fn leases(names: &TableNames) -> impl Iterator<Item = &Lease> {
     names.drafts.values().filter_map(|draft| Some(&*draft.schema.as_ref()?.1))
 }
@@ -183,5 +204,7 @@ fn describe(migration: &Migration) -> String {
     });
     let alterations =
         migration.alterations.iter().map(|it| format!("alter table {}", it.origin.name));
-    Vec::from_iter(switches.chain(alterations)).join(", ")
+    let renames =
+        migration.renames.iter().map(|it| format!("rename table {} to {}", it.from, it.to));
+    Vec::from_iter(switches.chain(renames).chain(alterations)).join(", ")
 }

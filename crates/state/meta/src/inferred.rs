@@ -110,7 +110,7 @@ mod tests {
         let column = |name: &str| Column { name: name.into(), column_type, nullable: true };
         let columns = ["a", "b", "c"].map(column).into();
         let options = TableOptions { columns, ..TableOptions::default() };
-        let table = Table { id: TableId::new(16), name: "t".into(), options };
+        let table = Table::new(TableId::new(16), "t".into(), options);
         let (engine, mut batch) = (MemoryEngine::default(), ShardBatch::default());
         let shard = engine.open_shard(ShardId::META).expect("opens");
         assert_eq!(read(shard.as_ref(), &table).expect("reads"), None);

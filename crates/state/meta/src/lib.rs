@@ -330,7 +330,7 @@ fn create(
     if cluster.tables >= TABLES_MAX {
         return Ok(refused(MetaRefusal::TooManyTables));
     }
-    let table = Table { id: cluster.next_table, name, options };
+    let table = Table::new(cluster.next_table, name, options);
     cluster.next_table = TableId::new(table.id.get().saturating_add(1));
     cluster.tables = cluster.tables.saturating_add(1);
     records.put_cluster(&cluster);

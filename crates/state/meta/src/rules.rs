@@ -283,6 +283,7 @@ pub(crate) fn on_dropped(
     let Some(mut rules) = records.rules()? else { return Ok(()) };
     rules.wanted.retired.remove(&table);
     rules.wanted.feeds.remove(&table);
+    rules.wanted.renames.remove(&table);
     if rules.wanted.indexes.remove(&table).is_some() {
         rules.revise(now);
     }

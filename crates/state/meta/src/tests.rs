@@ -43,11 +43,7 @@ impl Shard {
             settings: Settings { replicas: 3 },
             member: member(1, 1),
             authorities: None,
-            tables: vec![Table {
-                id: REDIS_TABLE_ID,
-                name: "redis".to_owned(),
-                options: TableOptions::default(),
-            }],
+            tables: vec![Table::new(REDIS_TABLE_ID, "redis".to_owned(), TableOptions::default())],
             dropping: Vec::new(),
             next_table: FIRST_USER_TABLE_ID,
             placement: Placement::founded_by(founder, Epoch::new(1), 4).expect("in range"),

@@ -1,5 +1,7 @@
 //! Changes to users, permissions and the cluster's CAs.
 
+use std::collections::BTreeMap;
+
 use breccia_types::limits::USERS_MAX;
 use breccia_types::{AccessMode, Authorities, User, UserChange};
 
@@ -64,6 +66,29 @@ pub(crate) fn end_grants(
         user.grants.retain(|grant| grant.on.as_deref() != Some(table));
         if user.grants.len() < before && except != Some(&user.name) {
             records.put_user(&user);
+        }
+    }
+    Ok(())
+}
+
+/// Makes the grants that name tables follow them to their new names.
+pub(crate) fn move_grants(
+    records: &mut Records<'_, '_>,
+    names: &BTreeMap<&str, &str>,
+) -> Result<(), MetaError> {
+    for user in records.users()? {
+        let mut moved = User { grants: Vec::new(), ..user.clone() };
+        for mut grant in user.grants.iter().cloned() {
+            let name = grant.on.as_deref().filter(|_| grant.right.is_of_tables());
+            if let Some(&name) = name.and_then(|name| names.get(name)) {
+                grant.on = Some(name.to_owned());
+            }
+            if !moved.grants.contains(&grant) {
+                moved.grants.push(grant);
+            }
+        }
+        if moved.grants != user.grants {
+            records.put_user(&moved);
         }
     }
     Ok(())

@@ -14,12 +14,12 @@ use crate::transfer::{export_command, import_command};
 /// The value of a key as a point read, a scan and a function see it.
 fn as_row(shard: &Shard, key: &str) -> [Bytes; 3] {
     let (id, kind) = (DATABASE.table_id(), RowKind::Plain);
-    let view = TableView { id, kind, retention: Retention::default() };
+    let view = TableView { id, kind, renames: 0, retention: Retention::default() };
     let reader = TableReader::new(&*shard.shard, view, shard.now);
     let scanned = reader.rows(&ScanRange::default()).flatten().find(|row| row.key == key);
     let mut transaction = Transaction::new(&*shard.shard);
     transaction.begin(shard.now);
-    let written = transaction.get(TableRef { id, kind }, key.as_bytes()).unwrap().unwrap();
+    let written = transaction.get(TableRef::new(id, kind), key.as_bytes()).unwrap().unwrap();
     [reader.get(key.as_bytes()).unwrap().unwrap().value, scanned.unwrap().value, written.value]
 }
 

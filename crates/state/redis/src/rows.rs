@@ -176,7 +176,7 @@ impl<'c, 't> Rows<'c, 't> {
     }
 
     pub(crate) const fn table(&self) -> TableRef {
-        TableRef { id: self.scope.database.table_id(), kind: RowKind::Plain }
+        TableRef::new(self.scope.database.table_id(), RowKind::Plain)
     }
 
     /// The timestamp of the current command.

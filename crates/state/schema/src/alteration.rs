@@ -22,12 +22,18 @@ pub enum Alteration {
     DropColumn { name: String },
     /// Casts a column, in UTC. Checks that read it must be dropped first, and added again.
     Retype { name: String, ty: Type, modifier: Modifier },
+    /// Gives a column a type and values that only a copy of the table can compute.
+    Recompute { name: String, ty: Type, modifier: Modifier },
     /// Sets or drops a column's `not null`.
     SetNotNull { name: String, is_not_null: bool },
     /// Sets or drops a column's default.
     SetDefault { name: String, default: Option<ColumnDefault> },
     /// Sets or drops a column's identity.
     SetIdentity { name: String, identity: Option<Identity> },
+    /// Sets the name of a column's sequence, or has it derived.
+    NameSequence { column: String, name: Option<String> },
+    /// Verifies a check that was added with `not valid`.
+    ValidateCheck { name: String },
     /// Adds a check, whose program uses the positions after the preceding alterations.
     AddCheck(Check),
     /// Drops a check, a unique constraint or index, or the primary key.
@@ -40,6 +46,8 @@ pub enum Alteration {
     AddPrimaryKey { name: String, columns: Vec<String> },
     /// Adds a unique constraint, or a unique index.
     AddUnique { name: String, columns: Vec<String>, is_constraint: bool },
+    /// Turns a unique index into a constraint with this name.
+    AdoptUnique { index: String, name: String },
 }
 
 /// The new schema, while alterations are applied to it.
@@ -47,8 +55,8 @@ struct Draft {
     schema: Schema,
     /// Whether existing rows may violate the new schema.
     needs_check: bool,
-    /// Whether the rows need other keys.
-    changes_keys: bool,
+    /// Whether the rows need other keys, or values that no rewrite can compute.
+    needs_copy: bool,
 }
 
 impl Schema {
@@ -61,7 +69,7 @@ impl Schema {
         }
         let current =
             Self { revision: self.revision.saturating_add(1), change: None, ..self.clone() };
-        let mut draft = Draft { schema: current.clone(), needs_check: false, changes_keys: false };
+        let mut draft = Draft { schema: current.clone(), needs_check: false, needs_copy: false };
         for alteration in alterations {
             draft.apply(alteration.clone())?;
         }
@@ -69,7 +77,7 @@ impl Schema {
         let mut target = Box::new(draft.schema.completed()?);
         let current = Self { last_unique_id: target.last_unique_id, ..current };
         target.change = (!rewrites.is_empty()).then_some(Change::Rewrite(rewrites));
-        if draft.changes_keys {
+        if draft.needs_copy {
             Ok(Self { change: Some(Change::Rekey { target }), ..current })
         } else if draft.needs_check {
             Ok(Self { change: Some(Change::Check { target }), ..current })
@@ -93,6 +101,7 @@ impl Draft {
             Alteration::RenameColumn { from, to } => self.rename_column(&from, to)?,
             Alteration::DropColumn { name } => self.drop_column(&name)?,
             Alteration::Retype { name, ty, modifier } => self.retype(&name, ty, modifier)?,
+            Alteration::Recompute { name, ty, modifier } => self.recompute(&name, ty, modifier)?,
             Alteration::SetNotNull { name, is_not_null } => {
                 if !is_not_null && self.is_in_key(&name) {
                     let message = format!("column \"{name}\" is in the primary key");
@@ -101,26 +110,32 @@ impl Draft {
                 self.column(&name)?.is_not_null = is_not_null;
             }
             Alteration::SetDefault { name, default } => self.column(&name)?.default = default,
-            Alteration::SetIdentity { name, identity } => self.column(&name)?.identity = identity,
+            Alteration::SetIdentity { name, identity } => {
+                let column = self.column(&name)?;
+                column.identity = identity;
+                column.sequence.take_if(|_| identity.is_none());
+            }
+            Alteration::NameSequence { column, name } => self.column(&column)?.sequence = name,
             Alteration::AddCheck(check) => {
+                self.needs_check |= !check.is_not_valid;
                 self.schema.checks.push(check);
-                self.needs_check = true;
+            }
+            Alteration::ValidateCheck { name } => {
+                self.needs_check |= std::mem::take(&mut self.check(&name)?.is_not_valid);
             }
             Alteration::AddUnique { name, columns, is_constraint } => {
                 let columns = self.ids(&columns)?;
                 self.schema.add_unique(name, columns, is_constraint);
                 self.needs_check = true;
             }
-            Alteration::DropConstraint { name } => self.drop_constraint(&name)?,
-            Alteration::RenameConstraint { from, to } => match &mut self.schema.key {
-                Key::Columns { name, .. } | Key::Template { name, .. } if *name == from => {
-                    *name = to
+            Alteration::AdoptUnique { index, name } => {
+                for unique in self.schema.uniques.iter_mut().filter(|it| it.name == index) {
+                    unique.name.clone_from(&name);
+                    unique.is_constraint = true;
                 }
-                _ => match self.schema.uniques.iter_mut().find(|unique| unique.name == from) {
-                    Some(unique) => unique.name = to,
-                    None => self.check(&from)?.name = to,
-                },
-            },
+            }
+            Alteration::DropConstraint { name } => self.drop_constraint(&name)?,
+            Alteration::RenameConstraint { from, to } => self.rename_constraint(&from, to)?,
             Alteration::RewordCheck { name, sql } => self.check(&name)?.sql = sql,
             Alteration::AddPrimaryKey { name, columns } => {
                 let columns = self.ids(&columns)?;
@@ -129,8 +144,19 @@ impl Draft {
                     return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
                 }
                 self.schema.key = Key::Columns { name, columns };
-                self.changes_keys = true;
+                self.needs_copy = true;
             }
+        }
+        Ok(())
+    }
+
+    fn rename_constraint(&mut self, from: &str, to: String) -> Result<()> {
+        match &mut self.schema.key {
+            Key::Columns { name, .. } | Key::Template { name, .. } if name == from => *name = to,
+            _ => match self.schema.uniques.iter_mut().find(|unique| unique.name == from) {
+                Some(unique) => unique.name = to,
+                None => self.check(from)?.name = to,
+            },
         }
         Ok(())
     }
@@ -192,19 +218,26 @@ impl Draft {
             || (is_text(column.ty) && is_text(ty));
         column.ty = ty;
         column.modifier = modifier;
-        if is_in_key && !keeps_keys {
-            // A template spells only the types of an import.
-            if let Some(name) = self.schema.key.name().map(str::to_owned) {
-                self.schema.key = Key::Columns { name, columns: self.schema.key.columns() };
-            }
-            self.changes_keys = true;
+        if is_in_key && !keeps_keys { self.recompute(name, ty, modifier) } else { Ok(()) }
+    }
+
+    fn recompute(&mut self, name: &str, ty: Type, modifier: Modifier) -> Result<()> {
+        let column = self.column(name)?;
+        column.ty = ty;
+        column.modifier = modifier;
+        // A template spells only the types of an import.
+        if self.is_in_key(name)
+            && let Some(name) = self.schema.key.name().map(str::to_owned)
+        {
+            self.schema.key = Key::Columns { name, columns: self.schema.key.columns() };
         }
+        self.needs_copy = true;
         Ok(())
     }
 
     fn drop_key(&mut self) {
         self.schema.key = Key::Generated;
-        self.changes_keys = true;
+        self.needs_copy = true;
     }
 
     /// Compares the columns with the old ones, and notes whether the rows need a check.

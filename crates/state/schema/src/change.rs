@@ -18,7 +18,7 @@ pub enum Change {
     },
     /// The schema is the new one, and rows in the old form are rewritten wherever they are used.
     Rewrite(Vec<Rewrite>),
-    /// The rows must be copied under new keys while writes wait. Shards never get this phase.
+    /// The rows must be copied while writes wait, as for new keys. Shards never get this phase.
     Rekey {
         /// The schema of the copy.
         target: Box<Schema>,
@@ -90,6 +90,11 @@ impl Schema {
     pub fn packing(&self) -> Result<Self> {
         let change = Some(Change::Rewrite(vec![Rewrite::Pack]));
         Ok(Self { change, is_packed: true, ..self.alter(&[])? })
+    }
+
+    /// Whether the change in progress only stores the rows again, and alters none of their values.
+    pub fn only_packs(&self) -> bool {
+        self.rewrites() == [Rewrite::Pack]
     }
 
     /// Makes a change from `old` also store all rows again, if they look different afterward. That

@@ -26,6 +26,9 @@ pub struct Column {
     pub default: Option<ColumnDefault>,
     /// The counter that supplies values instead of a default.
     pub identity: Option<Identity>,
+    /// The name of the identity's sequence, unless it is derived from the present names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<String>,
     /// How rows that are older than the name or the column have it.
     #[serde(default, skip_serializing_if = "Lineage::is_original")]
     pub lineage: Lineage,
@@ -85,7 +88,17 @@ impl Column {
     /// Creates a nullable column without a default.
     pub fn new(id: ColumnId, name: impl Into<String>, ty: Type, modifier: Modifier) -> Self {
         let (name, lineage) = (name.into(), Lineage::Original);
-        Self { id, name, ty, modifier, is_not_null: false, default: None, identity: None, lineage }
+        Self {
+            id,
+            name,
+            ty,
+            modifier,
+            is_not_null: false,
+            default: None,
+            identity: None,
+            sequence: None,
+            lineage,
+        }
     }
 
     /// Where stored rows have the column.

@@ -53,8 +53,11 @@ pub struct Check {
     pub name: String,
     /// The condition in SQL.
     pub sql: String,
-    /// The condition, which must not be false for any row.
+    /// The condition, which must not be false for any row that is written.
     pub program: Program,
+    /// Whether rows that are older than the constraint may violate it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_not_valid: bool,
 }
 
 /// How a row gets its key.
@@ -123,6 +126,17 @@ impl Schema {
             dropped_names: Vec::new(),
             ..self.clone()
         }
+    }
+
+    /// Returns the schema that the existing rows must fit.
+    #[must_use]
+    pub fn validated_only(&self) -> Self {
+        let mut schema = self.clone();
+        schema.checks.retain(|check| !check.is_not_valid);
+        if let Some(Change::Check { target }) = &mut schema.change {
+            **target = target.validated_only();
+        }
+        schema
     }
 
     pub(crate) fn completed(mut self) -> Result<Self> {

@@ -26,7 +26,12 @@ fn add(name: &str, is_not_null: bool, fill: Option<&str>) -> Alteration {
 }
 
 fn check(name: &str, position: usize) -> Check {
-    Check { name: name.into(), sql: String::new(), program: Program::Column(position) }
+    Check {
+        name: name.into(),
+        sql: String::new(),
+        program: Program::Column(position),
+        is_not_valid: false,
+    }
 }
 
 /// The phases of a change, or its SQLSTATE.

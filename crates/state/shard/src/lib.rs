@@ -17,6 +17,7 @@
 pub mod applied;
 pub mod base64_text;
 pub mod cells;
+pub mod dropped;
 #[doc(hidden)]
 pub mod executor;
 pub mod machine;
@@ -34,6 +35,7 @@ pub mod edits;
 pub mod entries;
 pub mod frozen;
 pub mod kv;
+pub mod loads;
 pub mod passes;
 pub mod rules;
 pub mod schema_rules;
@@ -43,6 +45,7 @@ pub mod transactions;
 pub mod typed;
 pub mod unique;
 pub mod upgrade;
+mod walk;
 pub mod watched;
 
 pub use machine::{Prepared, ShardMachine};

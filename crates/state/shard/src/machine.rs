@@ -17,16 +17,12 @@ pub use crate::applied::{read_applied, read_durable_applied};
 use crate::changes::Feeds;
 use crate::commit::CommitCounts;
 use crate::entries::{IndexedTables, Maintainer};
+use crate::loads::{self, Load, Loaded};
 use crate::requests::{self, IdentifiedRequest, NewRequests};
 use crate::service::{DroppedTables, ServiceContext, Services, WriteError};
 use crate::transactions::{self, Applier, LockChanges, LockTable, Locks, Request, WorkingLocks};
 use crate::typed::{Enforcer, Schemas};
 use crate::{builds, frozen, rules, split, upgrade, watched};
-
-/// The name prefix of the records of dropped tables. The table's id follows as u32 BE.
-pub(crate) const DROPPED: &[u8] = b"d";
-/// The value of such a record if the table is only retired. Otherwise the value is empty.
-pub(crate) const RETIRED: &[u8] = &[1];
 
 /// Applies entries to one shard.
 ///
@@ -311,9 +307,11 @@ impl ShardMachine {
             let BatchState { transaction, dropped, feeds, changed, locks, indexes, .. } = state;
             feeds.record(transaction, dropped, changed)?;
             // Index entries do not count, so that an index never causes a command to be rejected.
-            if command.service != builds::SERVICE_ID {
-                written_bytes += transaction.bytes_written() - written_before;
-            }
+            written_bytes += match command.service {
+                builds::SERVICE_ID => 0,
+                loads::SERVICE_ID => command.payload.len(),
+                _ => transaction.bytes_written() - written_before,
+            };
             indexes.update(transaction)?;
             if command.service == rules::SERVICE_ID {
                 *feeds = Feeds::of(transaction)?;
@@ -372,13 +370,33 @@ impl ShardMachine {
             return Ok(Err(Rejected::Locked { service: command.service }));
         }
         let mut context = ServiceContext { transaction, dropped, fuel_used };
-        let CommandResult { outcome, is_done } =
-            run(&self.services, &mut context, commits, &mut state.typed, command, *level)?;
+        let CommandResult { outcome, is_done } = if command.service == loads::SERVICE_ID {
+            self.load(&mut context, &mut state.typed, &mut state.indexes, command)?
+        } else {
+            run(&self.services, &mut context, commits, &mut state.typed, command, *level)?
+        };
         // A request that had no effect may be retried with the same id.
         if let Some(request) = request.filter(|_| is_done) {
             requests.remember(transaction, &request, &outcome);
         }
         Ok(outcome)
+    }
+
+    fn load(
+        &self,
+        context: &mut ServiceContext<'_, '_>,
+        typed: &mut Enforcer,
+        indexes: &mut Maintainer,
+        command: &Command,
+    ) -> Result<CommandResult, StoreError> {
+        let (load, rows) = Load::decode(command.payload.clone()).map_err(|_| unknown(command))?;
+        let loaded = if load.shard == self.shard.id() {
+            load.apply(&rows, context, typed, indexes)?
+        } else {
+            Loaded::Moved
+        };
+        // A delayed copy of the command must not succeed after its failure has been reported.
+        Ok(CommandResult { outcome: Ok(loaded.encode()), is_done: true })
     }
 
     fn run_transaction_command(
@@ -443,33 +461,6 @@ struct BatchState<'s> {
     commits: CommitCounts,
     requests: NewRequests,
     level: Level,
-}
-
-/// Records in the shard that a table was dropped.
-pub(crate) fn put_dropped(transaction: &mut Transaction<'_>, table: TableId) {
-    transaction.put_own(&dropped_name(table), Vec::new());
-}
-
-/// Records in the shard that a table was retired.
-pub(crate) fn put_retired(transaction: &mut Transaction<'_>, table: TableId) {
-    transaction.put_own(&dropped_name(table), RETIRED.to_vec());
-}
-
-/// Records in the shard that a retired table is live again.
-pub(crate) fn remove_retired(transaction: &mut Transaction<'_>, table: TableId) {
-    transaction.delete_own(&dropped_name(table));
-}
-
-/// Whether a shard has recorded that a table was dropped or retired.
-///
-/// # Errors
-/// See [`Reader::get`].
-pub fn is_dropped(shard: &dyn Reader, table: TableId) -> Result<bool, StoreError> {
-    Ok(shard.get(&breccia_store::key::own(&dropped_name(table)))?.is_some())
-}
-
-fn dropped_name(table: TableId) -> Vec<u8> {
-    [DROPPED, &table.get().to_be_bytes()].concat()
 }
 
 fn run(

@@ -20,7 +20,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::changes::record::Recorded;
 use crate::changes::{Feeds, capture};
-use crate::machine::{put_retired, remove_retired};
 use crate::passes::{self, PassRule, PhaseId};
 use crate::schema_rules::{self, SchemaRule};
 use crate::service::{Service, ServiceContext, WriteError};
@@ -64,6 +63,9 @@ pub struct TableRules {
     /// The [watched] tables, with the revision in which the latest watch of each began.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub watched: BTreeMap<TableId, u64>,
+    /// The tables that have been renamed, and how often.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub renames: BTreeMap<TableId, u32>,
 }
 
 /// The indexes of a table.
@@ -83,7 +85,7 @@ impl IndexRule {
     /// Returns a reference to the table that has this rule.
     #[must_use]
     pub const fn table(&self, id: TableId) -> TableRef {
-        TableRef { id, kind: if self.is_versioned { RowKind::Versioned } else { RowKind::Plain } }
+        TableRef::new(id, if self.is_versioned { RowKind::Versioned } else { RowKind::Plain })
     }
 }
 
@@ -156,15 +158,14 @@ impl TableRules {
         watched::install(transaction, &self.watched)?;
         builds::install(transaction, &self.indexes)?;
         passes::install(transaction, &self.passes)?;
+        dropped.install_renames(transaction, &self.renames);
         for table in dropped.retired().filter(|it| !self.retired.contains(it)).collect::<Vec<_>>() {
-            remove_retired(transaction, table);
-            dropped.resume(table);
+            dropped.resume(transaction, table);
             self.record(transaction, table, &Recorded::Resumed)?;
         }
         for &table in &self.retired {
             if !dropped.contains(table) {
-                put_retired(transaction, table);
-                dropped.retire(table);
+                dropped.retire(transaction, table);
                 self.record(transaction, table, &Recorded::Ended)?;
             }
         }

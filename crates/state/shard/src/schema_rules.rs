@@ -16,7 +16,7 @@ use std::sync::Arc;
 use breccia_schema::Schema;
 use breccia_store::{Reader, StoreError, Transaction, key};
 use breccia_types::json::Scanner;
-use breccia_types::table::{RowKind, TableRef, as_text};
+use breccia_types::table::{RowKind, TableRef, as_text, is_zero};
 use breccia_types::{Partition, TableId};
 use serde::{Deserialize, Serialize};
 
@@ -40,13 +40,17 @@ pub struct SchemaRule {
     /// The schema.
     #[serde(with = "shared")]
     pub schema: Arc<Schema>,
+    /// How often the table has been renamed.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub renames: u32,
 }
 
 impl SchemaRule {
     /// Returns a reference to the table that has this rule.
     #[must_use]
     pub const fn table(&self, id: TableId) -> TableRef {
-        TableRef { id, kind: if self.is_versioned { RowKind::Versioned } else { RowKind::Plain } }
+        let kind = if self.is_versioned { RowKind::Versioned } else { RowKind::Plain };
+        TableRef { id, kind, renames: self.renames }
     }
 }
 

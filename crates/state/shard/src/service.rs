@@ -1,19 +1,18 @@
 //! The [`Service`] trait, and the set of services on a node.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use breccia_store::transaction::own_records;
 use breccia_store::{Reader, StoreError, Transaction};
-use breccia_types::{Command, RequestError, ServiceId, TableId, Timestamp};
+use breccia_types::{Command, RequestError, ServiceId, Timestamp};
 use bytes::Bytes;
 use thiserror::Error;
 
 use breccia_types::wire::DecodeError;
 
 use crate::commit::CommitCounts;
+pub use crate::dropped::DroppedTables;
 use crate::executor::Executor;
-use crate::machine::{DROPPED, RETIRED};
 use crate::transactions::{self, Claim, Request};
 use crate::typed::Enforcer;
 use crate::upgrade;
@@ -158,67 +157,6 @@ pub struct ServiceContext<'c, 't> {
     /// The fuel that the commands of this entry have used so far. A command that runs a long
     /// computation adds its own usage, which must be the same on every replica.
     pub fuel_used: &'c mut u64,
-}
-
-/// The tables for which one shard rejects requests: those that were dropped, and those that were
-/// retired by a publish. Cheap to clone, because the set is copied on write.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DroppedTables(Arc<HashMap<TableId, Absence>>);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Absence {
-    Dropped,
-    /// The table keeps its rows, and a rollback can bring it back.
-    Retired,
-}
-
-impl DroppedTables {
-    /// Reads the dropped tables from a shard.
-    ///
-    /// # Errors
-    /// Any error from reading the shard.
-    pub fn read(shard: &dyn Reader) -> Result<Self, StoreError> {
-        let mut tables = HashMap::new();
-        for (name, value) in own_records(shard, DROPPED, usize::MAX)? {
-            if let Some(id) = name.strip_prefix(DROPPED).and_then(|id| id.try_into().ok()) {
-                let absence = if value == RETIRED { Absence::Retired } else { Absence::Dropped };
-                tables.insert(TableId::new(u32::from_be_bytes(id)), absence);
-            }
-        }
-        Ok(Self(Arc::new(tables)))
-    }
-
-    /// Whether a table was dropped or replaced.
-    #[must_use]
-    pub fn contains(&self, table: TableId) -> bool {
-        self.0.contains_key(&table)
-    }
-
-    /// Whether a table was dropped, so that its rows are gone for good.
-    #[must_use]
-    pub fn is_gone(&self, table: TableId) -> bool {
-        self.0.get(&table) == Some(&Absence::Dropped)
-    }
-
-    /// Records that a table was dropped.
-    pub fn insert(&mut self, table: TableId) {
-        if !self.is_gone(table) {
-            Arc::make_mut(&mut self.0).insert(table, Absence::Dropped);
-        }
-    }
-
-    /// The retired tables, in no particular order.
-    pub(crate) fn retired(&self) -> impl Iterator<Item = TableId> {
-        self.0.iter().filter(|(_, absence)| **absence == Absence::Retired).map(|(table, _)| *table)
-    }
-
-    pub(crate) fn retire(&mut self, table: TableId) {
-        Arc::make_mut(&mut self.0).insert(table, Absence::Retired);
-    }
-
-    pub(crate) fn resume(&mut self, table: TableId) {
-        Arc::make_mut(&mut self.0).remove(&table);
-    }
 }
 
 /// Why a write command was not applied.

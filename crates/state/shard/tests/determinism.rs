@@ -40,11 +40,11 @@ use proptest::prelude::*;
 use tempfile::TempDir;
 
 const SHARD: ShardId = ShardId::new(3);
-const PLAIN: TableRef = TableRef { id: TableId::new(20), kind: RowKind::Plain };
-const VERSIONED: TableRef = TableRef { id: TableId::new(21), kind: RowKind::Versioned };
-const COUNTS: TableRef = TableRef { id: TableId::new(22), kind: RowKind::Monoid };
+const PLAIN: TableRef = TableRef::new(TableId::new(20), RowKind::Plain);
+const VERSIONED: TableRef = TableRef::new(TableId::new(21), RowKind::Versioned);
+const COUNTS: TableRef = TableRef::new(TableId::new(22), RowKind::Monoid);
 /// Here every row lives for the same time: expiries are a monoid table's, not a row's.
-const FADING: TableRef = TableRef { id: TableId::new(23), kind: RowKind::Monoid };
+const FADING: TableRef = TableRef::new(TableId::new(23), RowKind::Monoid);
 /// Entries come up to so many seconds after each other, and rows expire within twice of that.
 const SECONDS: i64 = 20;
 

@@ -54,7 +54,7 @@ impl Replica {
 }
 
 fn put(value: &'static str, id: Option<RequestId>) -> Command {
-    let table = TableRef { id: TableId::new(20), kind: RowKind::Plain };
+    let table = TableRef::new(TableId::new(20), RowKind::Plain);
     let (key, value) = (Bytes::from_static(b"k"), Bytes::from_static(value.as_bytes()));
     let put = KvWrite::Put { table, key, value, expiry: Expiry::Never, version: None };
     Command { service: kv::SERVICE_ID, request_id: id, payload: kv::codec::encode_write(&put) }

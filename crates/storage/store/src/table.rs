@@ -75,7 +75,7 @@ impl<'a> TableReader<'a> {
     /// Creates a reader for `table` in the state of `reader`, at the time `now`.
     #[must_use]
     pub fn new(reader: &'a dyn Reader, table: TableView, now: Timestamp) -> Self {
-        let TableView { id, kind, retention } = table;
+        let TableView { id, kind, retention, .. } = table;
         Self { reader, table: id, kind, retention, now }
     }
 
@@ -88,7 +88,7 @@ impl<'a> TableReader<'a> {
     /// Returns the table that is read.
     #[must_use]
     pub const fn to_ref(&self) -> TableRef {
-        TableRef { id: self.table, kind: self.kind }
+        TableRef::new(self.table, self.kind)
     }
 
     /// Returns the approximate number of rows and old versions in a range, or 0 if it is not known.

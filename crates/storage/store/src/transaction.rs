@@ -464,7 +464,7 @@ mod tests {
 
     #[test]
     fn pending_rows_do_not_hide_that_stored_ones_cannot_be_read() {
-        let table = TableRef { id: TableId::new(16), kind: RowKind::Plain };
+        let table = TableRef::new(TableId::new(16), RowKind::Plain);
         let mut transaction = Transaction::new(&Damaged);
         transaction.batch.put(key::row(table.id, b"k"), Vec::new());
         transaction.put_own(b"name", Vec::new());

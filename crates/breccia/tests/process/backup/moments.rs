@@ -157,3 +157,25 @@ fn a_restored_cluster_keeps_feeds_and_previous_copies_but_rejects_old_cursors() 
     let copy = run(&node, "changes t --initial --until-current").ok();
     assert!(copy.matches("\"key\"").count() == 1 && copy.contains("good"), "{copy}");
 }
+
+#[test]
+fn a_restore_follows_a_table_through_a_swap() {
+    let (_folder, node) = start();
+    let sql = |text: &str| node.run_with(&["sql", "--write", text], b"").ok();
+    run_all(&node, &["table create t --changes 1h", "table create u --changes 1h"]);
+    import(&node, "t", 0..3, 1);
+    import(&node, "u", 5..9, 1);
+    run(&node, "backup now").ok();
+    let backed_up = contents(&node, "t").1;
+    for (from, to) in [("t", "aside"), ("u", "t"), ("aside", "u")] {
+        sql(&format!("alter table {from} rename to {to}"));
+    }
+    import(&node, "u", 2..4, 2);
+    let (rows, moment) = (contents(&node, "u").1, now());
+
+    run(&node, "backup restore u --as copy").ok();
+    assert_eq!(contents(&node, "copy").1, backed_up);
+    run(&node, "table drop u").ok();
+    run(&node, &format!("backup restore u --at {moment}")).ok();
+    assert_eq!(contents(&node, "u").1, rows);
+}

@@ -13,8 +13,8 @@ mod wire;
 use std::sync::Arc;
 
 use breccia_shard::commit::CommitCounts;
+use breccia_shard::dropped::is_rejected;
 use breccia_shard::kv;
-use breccia_shard::machine::is_dropped;
 use breccia_shard::requests::is_remembered;
 use breccia_shard::transactions::Claim;
 use breccia_shard::typed::{Enforcer, rejection};
@@ -57,7 +57,7 @@ impl FunctionService {
         typed: &mut Enforcer,
         call: &Call,
     ) -> Result<Reply, WriteError> {
-        if context.dropped.contains(call.table.id) {
+        if context.dropped.rejects(call.table.to_ref()) {
             return Ok(Reply::TableDropped);
         }
         let (digest, level) = (call.function.digest, level_in(context.transaction)?);
@@ -172,7 +172,7 @@ impl Service for FunctionService {
             return self.try_out(shard, now, &trial);
         }
         let call = Call::decode(request)?;
-        if is_dropped(shard, call.table.id)? {
+        if is_rejected(shard, call.table.to_ref())? {
             return Err(ReadError::Refused(RequestError::TableDropped { id: call.table.id }));
         }
         let module = self.modules.load(&call.function).map_err(ReadError::Refused)?;

@@ -34,7 +34,7 @@ fn a_call_waits_for_the_locks_in_its_table_and_slot() {
     let digest = digest_of(b"module");
     let limits = FunctionLimits::default();
     let function = FunctionVersion { name: "f".to_owned(), version: 1, digest, limits };
-    let table = Table { id: TableId::new(16), name: "t".into(), options: TableOptions::default() };
+    let table = Table::new(TableId::new(16), "t".into(), TableOptions::default());
     let call = Call { function, table, keys: vec!["a".into()], args: Vec::new() };
     let claim = Claim::Slot { table: call.table.id, slot: call.slot().expect("has a key") };
     let service = FunctionService::new(Modules::new());
@@ -74,7 +74,7 @@ fn assert_second_row_is_rejected(row: &str) {
     let digest = digest_of(&module);
     let limits = FunctionLimits::default();
     let function = FunctionVersion { name: "f".to_owned(), version: 1, digest, limits };
-    let table = Table { id, name: "t".into(), options };
+    let table = Table::new(id, "t".into(), options);
     let call = Call { function, table, keys: vec!["a/1".into()], args: Vec::new() };
     let mut commands = vec![upgrade::raise_to(Level::SQL_TRANSACTIONS), rules.command()];
     for write in [Write::Install { digest, module }, Write::Call(Box::new(call))] {

@@ -126,7 +126,7 @@ impl Call {
     ) -> Self {
         let options =
             TableOptions { columns: Vec::new(), key_template: None, ..table.options.clone() };
-        let table = Table { id: table.id, name: table.name.clone(), options };
+        let table = Table { name: table.name.clone(), options, ..*table };
         Self { function: function.into(), table, keys, args }
     }
 

@@ -76,10 +76,11 @@ impl<'a> Constraint<'a> {
             ConstraintKind::PrimaryKey { .. } => format!("PRIMARY KEY ({})", columns.join(", ")),
             ConstraintKind::Unique { .. } => format!("UNIQUE ({})", columns.join(", ")),
             ConstraintKind::NotNull => format!("NOT NULL {}", columns.join(", ")),
-            ConstraintKind::Check(check) if is_pretty => {
-                format!("CHECK ({})", ddl::prettify(&check.sql, self.table, scope)?)
+            ConstraintKind::Check(check) => {
+                let pretty = is_pretty.then(|| ddl::prettify(&check.sql, self.table, scope));
+                let suffix = if check.is_not_valid { " NOT VALID" } else { "" };
+                format!("CHECK ({}){suffix}", pretty.transpose()?.as_ref().unwrap_or(&check.sql))
             }
-            ConstraintKind::Check(check) => format!("CHECK ({})", check.sql),
         })
     }
 }

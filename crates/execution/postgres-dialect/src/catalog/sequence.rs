@@ -26,9 +26,10 @@ impl Sequence {
         let mut all = Vec::new();
         for column in table.typed_columns() {
             let Some(Identity { kind, start }) = &column.identity else { continue };
+            let derived = || ddl::object_name(&table.name, &column.name, "seq");
             all.push(Self {
                 oid: oids::part(table.id, all.len()),
-                name: ddl::object_name(&table.name, &column.name, "seq"),
+                name: column.sequence.clone().unwrap_or_else(derived),
                 table: Arc::clone(table),
                 column: column.name.clone(),
                 ty: column.ty,

@@ -5,10 +5,12 @@ mod constraints;
 mod identities;
 mod retyping;
 
+use std::collections::BTreeMap;
+
 use breccia_postgres_values::{Error, Result, SqlState, meter};
 use breccia_schema::{Alteration, Check, Column, ColumnId, Key, Schema};
 
-use super::Planner;
+use super::{Computed, Planner};
 use crate::analyze::stored::RowScope;
 use crate::syntax::ddl::tree::Clause;
 use crate::syntax::too_complex;
@@ -25,7 +27,7 @@ pub(super) struct Draft<'d, 'a> {
     pub schema: Schema,
     /// The steps that lead from `before` to `schema`.
     pub alterations: Vec<Alteration>,
-    pub truncates: bool,
+    pub computed: BTreeMap<ColumnId, Computed>,
 }
 
 impl<'d, 'a> Draft<'d, 'a> {
@@ -43,8 +45,8 @@ impl<'d, 'a> Draft<'d, 'a> {
             Some(before) => before.clone(),
             None => Schema::new(Vec::new(), Vec::new(), Key::Generated)?,
         };
-        let mut draft =
-            Self { planner, table, before, schema, alterations: Vec::new(), truncates: false };
+        let computed = BTreeMap::new();
+        let mut draft = Self { planner, table, before, schema, alterations: Vec::new(), computed };
         for clause in clauses {
             meter::check()?;
             draft.remove_or_rename(clause)?;
@@ -101,7 +103,19 @@ impl<'d, 'a> Draft<'d, 'a> {
             }
         }
         self.add_constraints(&constraints)?;
+        for clause in clauses {
+            if let Clause::ValidateConstraint { name } = clause {
+                self.validate_constraint(name)?;
+            }
+        }
         clauses.iter().try_for_each(|clause| self.change_identity(clause))
+    }
+
+    /// Has the table copied, with these values in a column.
+    fn compute(&mut self, column: &Column, values: Computed) {
+        let Column { id, ty, modifier, .. } = *column;
+        self.computed.insert(id, values);
+        self.alterations.push(Alteration::Recompute { name: column.name.clone(), ty, modifier });
     }
 
     fn row_scope(&self) -> RowScope<'_> {

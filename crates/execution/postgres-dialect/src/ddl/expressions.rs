@@ -1,6 +1,6 @@
 //! Converts defaults and checks between their syntax and their stored form.
 
-use breccia_postgres_values::{Context, Error, Result, Scalar, Type, cast};
+use breccia_postgres_values::{Context, Result, Scalar, Type, cast};
 use breccia_schema::{Column, ColumnDefault, DefaultKind};
 
 use super::printer::{Columns, Printer};
@@ -56,16 +56,12 @@ fn may_vary(expr: &Expr, ty: Type) -> bool {
         || expr.contains(&|part| Type::of(part.ty.scalar).is_datetime())
 }
 
-/// Evaluates the default of a new column, for the rows that exist.
-pub(super) fn fill(expr: &Expr, column: &Column, scope: &Scope<'_>) -> Result<String> {
-    if expr.is_volatile() {
-        let hint = "Add the column without a default, set the default, and update the rows.";
-        return Err(Error::unsupported("adding a column with a volatile default").with_hint(hint));
-    }
-    json_of(expr, column, scope)
-}
-
-fn json_of(expr: &Expr, column: &Column, environment: &dyn Environment) -> Result<String> {
+/// Evaluates a default, and returns its JSON.
+pub(super) fn json_of(
+    expr: &Expr,
+    column: &Column,
+    environment: &dyn Environment,
+) -> Result<String> {
     let value = evaluate(expr, &[], &[], environment)?;
     let value = cast::cast(value, expr.ty, column.ty, environment.context())?;
     let mut json = String::new();

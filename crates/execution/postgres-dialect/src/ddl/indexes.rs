@@ -44,39 +44,6 @@ impl Planner<'_> {
         Ok(Action::CreateIndex { index: IndexName { table: table.name.clone(), name }, columns })
     }
 
-    pub(super) fn rename_index(
-        &mut self,
-        name: &Name,
-        if_exists: bool,
-        to: &str,
-    ) -> Result<Action> {
-        let relation = match self.relation(name, "relation", SqlState::UNDEFINED_TABLE) {
-            Ok(relation) => relation,
-            Err(error) => return self.skip(error, if_exists).map(|()| Action::Nothing),
-        };
-        self.scope.catalog.check_unambiguous(&name.last)?;
-        if self.has_relation(to) {
-            return Err(duplicate_relation(to));
-        }
-        if let Relation::Index(index) = relation
-            && let Some(from) = index.name_in_schema()
-        {
-            let renaming = Alteration::RenameConstraint { from: from.into(), to: to.into() };
-            return alter(&index.table, renaming);
-        }
-        match relation {
-            Relation::Index(index) if index.kind == IndexKind::Plain => {
-                let renamed = secondary_index(relation)?;
-                let mut own = index.table.indexes.iter().filter(|it| it.name == renamed.name);
-                if own.any(|it| it.columns.join(",") == to) {
-                    return Err(Error::unsupported("an index with the name of its column"));
-                }
-                Ok(Action::RenameIndex { index: renamed, to: to.to_owned() })
-            }
-            _ => Err(Error::unsupported("renaming this relation")),
-        }
-    }
-
     pub(super) fn drop_indexes(&mut self, names: &[Name], if_exists: bool) -> Result<Action> {
         let mut indexes = BTreeSet::new();
         for name in names {
@@ -103,7 +70,7 @@ impl Planner<'_> {
     }
 }
 
-fn secondary_index(relation: Relation<'_>) -> Result<IndexName> {
+pub(super) fn secondary_index(relation: Relation<'_>) -> Result<IndexName> {
     let shown = relation.name();
     let Relation::Index(index) = relation else {
         return Err(Error::new(

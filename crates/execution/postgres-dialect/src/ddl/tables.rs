@@ -1,5 +1,6 @@
 //! `create table` and `alter table`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use breccia_postgres_values::{Error, Result, SqlState, Type, quote_identifier};
@@ -79,14 +80,16 @@ impl Planner<'_> {
         let partition = match &schema.change {
             // A shard key ends with its primary key, but any other rule was chosen.
             Some(Change::Rekey { target })
-                if table.partition == Partition::WholeKey || table.partition.is_shard_key() =>
+                if !has_same_key(before, target)
+                    && (table.partition == Partition::WholeKey
+                        || table.partition.is_shard_key()) =>
             {
                 target.default_partition()
             }
             _ => table.partition,
         };
-        let truncates = draft.truncates;
-        let change = SchemaChange { partition, truncates, ..change_to(table, schema) };
+        let change =
+            SchemaChange { partition, computed: draft.computed, ..change_to(table, schema) };
         Ok(Action::Alter(Box::new(change)))
     }
 }
@@ -98,7 +101,16 @@ pub(super) fn alter(table: &Arc<UserTable>, alteration: Alteration) -> Result<Ac
 }
 
 fn change_to(table: &Arc<UserTable>, schema: Schema) -> SchemaChange {
-    SchemaChange { table: Arc::clone(table), schema, partition: table.partition, truncates: false }
+    let computed = BTreeMap::new();
+    SchemaChange { table: Arc::clone(table), schema, partition: table.partition, computed }
+}
+
+fn has_same_key(one: &Schema, other: &Schema) -> bool {
+    let [one, other] = [one, other].map(|schema| {
+        let ids = schema.key.columns().into_iter();
+        Vec::from_iter(ids.map(|id| (id, schema.column_with_id(id).map(|column| column.ty))))
+    });
+    one == other
 }
 
 /// Plans a copy of the table that has the same columns, but another partition rule.
@@ -112,7 +124,7 @@ fn set_shard_key(table: &Arc<UserTable>, options: &Options) -> Result<Action> {
     Ok(Action::Alter(Box::new(SchemaChange { partition, ..change_to(table, schema) })))
 }
 
-fn schema_to_alter(table: &UserTable) -> Result<&Schema> {
+pub(super) fn schema_to_alter(table: &UserTable) -> Result<&Schema> {
     // The caller can wait for the change in progress, if the error names its table.
     if let Some(schema) = table.schema.as_deref().filter(|schema| schema.change.is_some()) {
         schema.alter(&[]).map_err(|error| error.with_table(&table.name))?;

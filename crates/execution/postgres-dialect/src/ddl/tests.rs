@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use breccia_postgres_values::{Context, Zone};
+use breccia_postgres_values::Context;
 use breccia_schema::{Column, DefaultKind};
 use breccia_types::{Partition, TableKind};
 
@@ -192,7 +192,6 @@ fn a_sequence_name_that_two_tables_share_is_rejected() {
 #[test]
 fn unsupported_features_are_rejected_by_name() {
     let mut tables = Tables::default();
-    tables.context.zone = Zone::from_setting("Europe/Berlin").unwrap();
     tables.run("create table t (id int primary key, n int, w timestamp)").unwrap();
     for (sql, feature) in [
         ("create table u (a int references t)", "foreign key"),
@@ -214,12 +213,7 @@ fn unsupported_features_are_rejected_by_name() {
         ("create unique index on t (n) where n > 0", "WHERE"),
         ("create index on t (n) where n > 0", "WHERE"),
         ("create index on t (abs(n))", "expression"),
-        ("alter table t add check (n > 0) not valid", "NOT VALID"),
-        ("alter table t add u uuid default gen_random_uuid()", "volatile"),
-        ("alter table t add s serial", "serial"),
-        ("alter table t alter n type bigint using id::bigint", "USING"),
-        ("alter table t alter n type bigint using n::smallint::bigint", "USING"),
-        ("alter table t alter w type timestamptz", "time zone other than UTC"),
+        ("alter table t add not null n not valid", "NOT VALID"),
         ("alter table t set (ttl = '1d')", "ttl"),
         ("alter table t set (changes = '1d'), drop n", "options"),
         ("alter table t reset (typed)", "typed"),

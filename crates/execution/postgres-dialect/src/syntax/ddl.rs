@@ -33,11 +33,7 @@ pub(crate) fn statement(tokens: &[Token]) -> Result<Statement> {
         }
         "create" if parser.eat("sequence") => create_sequence(parser)?,
         "alter" if parser.eat("index") => alter_index(parser)?,
-        "alter" if parser.eat("table") => Statement::AlterTable {
-            if_exists: parser.eat("if exists"),
-            name: table_name(parser)?,
-            clauses: clauses::alterations(parser)?,
-        },
+        "alter" if parser.eat("table") => alter_table(parser)?,
         "alter" if parser.eat("sequence") => alter_sequence(parser)?,
         "drop" if matches!(parser.peek(), "table" | "index") => drop_relations(parser)?,
         verb @ ("create" | "alter" | "drop") => {
@@ -96,6 +92,24 @@ fn create_table(parser: &mut Parser<'_>) -> Result<CreateTable> {
     reject(parser, "create table", "on commit,tablespace,as execute")?;
     let source = if clauses.is_empty() { Some(source(parser, names)?) } else { None };
     Ok(CreateTable { name, if_not_exists, clauses, options, source })
+}
+
+fn alter_table(parser: &mut Parser<'_>) -> Result<Statement> {
+    let if_exists = parser.eat("if exists");
+    let name = table_name(parser)?;
+    if parser.eat("rename to") {
+        return rename(parser, "ALTER TABLE", name, if_exists);
+    }
+    Ok(Statement::AlterTable { name, if_exists, clauses: clauses::alterations(parser)? })
+}
+
+fn rename(
+    parser: &mut Parser<'_>,
+    tag: &'static str,
+    name: Name,
+    if_exists: bool,
+) -> Result<Statement> {
+    Ok(Statement::Rename { tag, name, if_exists, to: parser.identifier()? })
 }
 
 fn source(parser: &mut Parser<'_>, names: Vec<String>) -> Result<Source> {
@@ -163,6 +177,9 @@ fn alter_sequence(parser: &mut Parser<'_>) -> Result<Statement> {
     let if_exists = parser.eat("if exists");
     let name = relation_name(parser)?;
     reject_owner(parser)?;
+    if parser.eat("rename to") {
+        return rename(parser, "ALTER SEQUENCE", name, if_exists);
+    }
     if parser.eat("owned by") {
         return Ok(Statement::OwnSequence { name, if_exists, column: parser.name()? });
     }
@@ -172,7 +189,7 @@ fn alter_sequence(parser: &mut Parser<'_>) -> Result<Statement> {
             return Ok(Statement::RestartSequence { name, if_exists, next });
         }
     }
-    Err(parser.unsupported("ALTER SEQUENCE with an action other than RESTART or OWNED BY"))
+    Err(parser.unsupported("ALTER SEQUENCE with an action other than RENAME, RESTART or OWNED BY"))
 }
 
 /// Reads the only form of `setval` that is supported, which is the one in dumps.
@@ -246,7 +263,7 @@ fn alter_index(parser: &mut Parser<'_>) -> Result<Statement> {
     if parser.peek() != "all" {
         let name = relation_name(parser)?;
         if parser.eat("rename to") {
-            return Ok(Statement::RenameIndex { name, if_exists, to: parser.identifier()? });
+            return rename(parser, "ALTER INDEX", name, if_exists);
         }
     }
     Err(parser.unsupported("ALTER INDEX with an action other than RENAME"))

@@ -6,25 +6,55 @@ use std::time::Duration;
 use breccia_node::passes::Started;
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::ddl::SchemaChange;
-use breccia_postgres_values::{Error, SqlState};
+use breccia_postgres_values::{Error, SqlState, quote_identifier};
 use breccia_schema::{Key, Schema};
 use breccia_types::table::live_name;
 use breccia_types::{Right, Table, TableId};
 
 use super::{Failure, rejected_or_unknown};
-use crate::{Request, Statements};
+use crate::{Request, Statements, Transaction};
 
 impl Statements {
-    pub(super) async fn alter_schema(
+    /// Starts a change while `holder` has the table's lock, and lets writers continue during its passes.
+    pub(super) async fn alter_online(
         &self,
         change: SchemaChange,
+        holder: &Transaction,
         request: Request<'_>,
     ) -> Result<(), Failure> {
-        let SchemaChange { table: described, schema, truncates, .. } = change;
-        let table = self.table_to_alter(&described).await?;
-        let from = described.schema.as_ref().map(|schema| schema.revision);
-        let changing = self.change_schema(&table, from, schema, request).await;
-        changing.map_err(|failure| untruncated(failure, truncates))
+        let table = self.table_to_alter(&change.table).await?;
+        let from = change.table.schema.as_ref().map(|schema| schema.revision);
+        let started =
+            self.node.passes().start_change(&table, from, change.schema, request.pass).await;
+        holder.locks.release_all(false).done().await;
+        self.await_started(started?, request).await
+    }
+
+    /// After a recovery, rows may have values for a lost column, whose id the next one would get.
+    /// This erases them before a change adds a column, which must then be analyzed again.
+    pub(super) async fn erase_lost_columns(
+        &self,
+        change: &SchemaChange,
+        holder: &Transaction,
+        request: Request<'_>,
+    ) -> Result<(), Failure> {
+        let id = TableId::new(change.table.id);
+        let last_id = change.schema.advanced().last_column_id;
+        if !self.node.typed_tables().may_have_lost_columns(id)
+            || change.table.schema.as_ref().is_none_or(|old| old.last_column_id == last_id)
+        {
+            return Ok(());
+        }
+        if holder.names().is_some_and(|names| names.altered().any(|(table, _)| table == id)) {
+            let name = quote_identifier(&change.table.name);
+            let message =
+                format!("table {name} must be rewritten, because the cluster was recovered");
+            let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+            return Err(error.with_hint(format!("Run VACUUM FULL {name} first.")).into());
+        }
+        let table = self.table_to_alter(&change.table).await?;
+        self.pack(&table, Request { pass: None, ..request }).await?;
+        Err(Failure::Outdated)
     }
 
     pub(super) async fn convert_table(
@@ -54,17 +84,18 @@ impl Statements {
                 user.as_ref().is_none_or(|it| it.prefixes(Right::Manage, &table.name).contains(&""))
             };
             let is_implied = listed.is_empty() && live_name(&table.name).is_none() && is_managed();
-            if !is_implied && !listed.contains(&table.id) {
-                continue;
-            }
-            self.await_settled(table.id, request).await?;
-            if let Some(schema) = self.node.catalog().schema_of(table.id) {
-                self.change_schema(&table, Some(schema.revision), schema.packing()?, request)
-                    .await?;
+            if is_implied || listed.contains(&table.id) {
+                self.pack(&table, request).await?;
             }
         }
         self.sql.forget_statistics(listed);
         Ok(())
+    }
+
+    async fn pack(&self, table: &Table, request: Request<'_>) -> Result<(), Failure> {
+        self.await_settled(table.id, request).await?;
+        let Some(schema) = self.node.catalog().schema_of(table.id) else { return Ok(()) };
+        self.change_schema(table, Some(schema.revision), schema.packing()?, request).await
     }
 
     pub(super) async fn set_feed(
@@ -98,21 +129,12 @@ impl Statements {
         request: Request<'_>,
     ) -> Result<(), Failure> {
         let started = self.node.passes().start_change(table, from, to, request.pass).await?;
+        self.await_started(started, request).await
+    }
+
+    async fn await_started(&self, started: Started, request: Request<'_>) -> Result<(), Failure> {
         let Started::Running(pass) = started else { return Err(Failure::Outdated) };
         self.await_pass(pass, request).await?;
         Ok(())
-    }
-}
-
-/// A conversion rejects the strings that a `using` clause asks to truncate.
-pub(super) fn untruncated(failure: Failure, truncates: bool) -> Failure {
-    match failure {
-        Failure::Error(error)
-            if truncates && error.state() == SqlState::STRING_DATA_RIGHT_TRUNCATION =>
-        {
-            let unsupported = Error::unsupported("truncating strings in a USING clause");
-            unsupported.with_detail(error.detail().unwrap_or(error.message())).into()
-        }
-        failure => failure,
     }
 }

@@ -3,16 +3,16 @@
 //! A new or truncated table is a private copy, a dropped one is only hidden, and an altered one gets
 //! a draft.
 
-use std::sync::Arc;
-
 use breccia_node::typed::{CopyPurpose, Definition, TableNames};
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::ddl::{Action, IndexName, NewTable};
 use breccia_postgres_values::{Error, SqlState};
+use breccia_schema::Schema;
 use breccia_types::Right;
 
 use super::Failure;
 use super::indexes::failed_index;
+use super::locks::Manner;
 use crate::load::input_rows;
 use crate::{Request, Statements, Transaction};
 
@@ -29,7 +29,7 @@ impl Block<'_> {
     /// Returns the number of rows, if the action stores the result of a query.
     pub(super) async fn perform(&self, action: Action, is_setval: bool) -> Result<Option<u64>> {
         let Self { statements, transaction, request } = *self;
-        statements.lock_for(&action, transaction, true, request).await?;
+        statements.lock_for(&action, transaction, Manner::InBlock, request).await?;
         let mut view = transaction.view();
         let mut count = None;
         match action {
@@ -61,6 +61,9 @@ impl Block<'_> {
                 }
             }
             Action::Alter(change) => self.alter(&mut view, *change).await?,
+            Action::RenameTable { table, to, schema } => {
+                self.rename_table(&mut view, &table, &to, schema.as_deref()).await?
+            }
             Action::CreateIndex { index, columns } => {
                 let table = statements.node.table(&index.table).await?;
                 let created =
@@ -82,16 +85,34 @@ impl Block<'_> {
 
     async fn create(&self, view: &mut TableNames, table: NewTable) -> Result<Option<u64>> {
         let NewTable { name, schema, options, feed, query } = table;
-        let definition = Definition { options, schema: schema.clone(), feed };
+        let columns = Vec::from_iter(0..schema.columns.len());
+        let definition = Definition { options, schema, feed };
         let copy = self.transaction.tables().create(view, &name, definition).await?;
         let Some(query) = query else { return Ok(None) };
         self.statements.node.access().check_right_on(Right::Write, &name)?;
         let rows = input_rows(self.statements.rows(&query, self.request).await?);
-        let count = self.statements.fill(&copy, &Arc::new(schema), rows, self.request).await?;
+        let count = self.statements.fill(&copy, columns, rows, self.request).await?;
         if count > 0 {
             self.transaction.note_filled(copy.id);
         }
         Ok(Some(count))
+    }
+
+    async fn rename_table(
+        &self,
+        view: &mut TableNames,
+        described: &UserTable,
+        to: &str,
+        target: Option<&Schema>,
+    ) -> Result<()> {
+        let table = self.statements.table_to_alter(described).await?;
+        for right in [Right::Read, Right::Write] {
+            self.statements.node.access().check_right_on(right, &table.name)?;
+        }
+        if let Some((before, target)) = described.schema.as_ref().zip(target) {
+            self.redraft(view, &table, before, target).await?;
+        }
+        Ok(self.transaction.tables().rename(view, &table, to).await?)
     }
 
     async fn rename_index(
@@ -110,7 +131,8 @@ impl Block<'_> {
         let transaction = self.transaction;
         let table = self.statements.table_to_alter(described).await?;
         if !is_setval {
-            if !transaction.is_private(table.id) || transaction.tables().shares_identities(&table) {
+            let is_shared = transaction.tables().shares_identities(&transaction.view(), &table);
+            if !transaction.is_private(table.id) || is_shared {
                 return Err(needs_autocommit("restarting the identity of an existing table"));
             }
             transaction.note_stored(table.id, transaction.tick());

@@ -20,11 +20,11 @@ impl Statements {
         request: Request<'_>,
     ) -> Result<u64, Failure> {
         self.node.access().check_right_on(Right::Write, name)?;
-        let schema = Arc::new(definition.schema.clone());
+        let columns = Vec::from_iter(0..definition.schema.columns.len());
         let copy = self.node.typed_tables().stage_new(name, definition).await?;
         let rows = input_rows(self.rows(query, request).await?);
         let table = Arc::clone(copy.table());
-        let loaded = self.fill(&table, &schema, rows, request).await;
+        let loaded = self.fill(&table, columns, rows, request).await;
         if loaded.is_err() {
             copy.discard().await;
         } else if copy.publish().await?.is_none() {

@@ -10,13 +10,14 @@ use breccia_postgres_values::Error;
 use breccia_schema::{Change, Schema, UniqueValue, error_of};
 use breccia_shard::typed::RowCodec;
 use breccia_types::kv::{Row, Scan};
-use breccia_types::{Partition, Right, Table, TableKind};
+use breccia_types::lock::TableMode;
+use breccia_types::{Right, Table, TableKind};
 use bytes::Bytes;
 
-use super::Failure;
-use super::alter::untruncated;
 use super::block::{Block, needs_autocommit};
-use super::stored::{PAGE_ROWS, StoredRows};
+use super::locks::only_validates;
+use super::stored::{Conversion, PAGE_ROWS, StoredRows};
+use super::{Failure, adds_unvalidated_check};
 use crate::errors::definite;
 use crate::progress::Notices;
 
@@ -27,45 +28,63 @@ const VERSIONS_HINT: &str =
 
 impl Block<'_> {
     pub(super) async fn alter(&self, view: &mut TableNames, change: SchemaChange) -> Result<()> {
-        let SchemaChange { table: described, schema, partition, truncates } = change;
-        let table = self.statements.table_to_alter(&described).await?;
-        let before = described.schema.as_ref().ok_or(Failure::Outdated)?;
-        let rekeys = matches!(schema.change, Some(Change::Rekey { .. }));
-        let adds_constraint = matches!(schema.change, Some(Change::Check { .. }));
-        let target = if rekeys || adds_constraint { schema.advanced() } else { schema };
+        let table = self.statements.table_to_alter(&change.table).await?;
+        let before = change.table.schema.as_ref().ok_or(Failure::Outdated)?;
+        let copies = matches!(change.schema.change, Some(Change::Rekey { .. }));
+        let adds_constraint = matches!(change.schema.change, Some(Change::Check { .. }));
+        let target = if copies || adds_constraint {
+            change.schema.advanced()
+        } else {
+            change.schema.clone()
+        };
         let tables = self.transaction.tables();
         self.check_identities(&table, before, &target)?;
         let converts = !target.rewrites().is_empty();
         // The shards would compute the entries of an index with the old types.
         let is_indexed = !self.statements.node.catalog().indexes_of(table.id).is_empty();
         let draft = Arc::new(before.drafted(&target, rand::random()));
-        if self.transaction.is_unused(table.id) && !rekeys && !(is_indexed && converts) {
+        if self.transaction.is_unused(table.id) && !copies && !(is_indexed && converts) {
             return Ok(tables.draft(view, &table, draft)?);
         }
         self.transaction.spill_before_alter(&table, self.request).await?;
-        if rekeys || converts {
-            if !rekeys {
+        if copies || converts {
+            if !copies {
                 self.check_convertible(&table)?;
             }
-            let copying = self.copy(view, &table, (before, &target), partition).await;
-            return copying.map_err(|failure| untruncated(failure, truncates));
+            return self.copy(view, &table, &change, &target).await;
         }
-        tables.draft(view, &table, Arc::clone(&draft))?;
-        // The new column must not get the values of a lost one that had its id.
-        if target.last_column_id > before.last_column_id
-            && self.statements.node.typed_tables().may_have_lost_columns(table.id)
-        {
+        if only_validates(&change) {
+            // Writers continue during the scan, because they already satisfy the checks.
+            self.verify(&table, before, &draft).await?;
+            let mode = TableMode::AccessExclusive;
+            self.statements.lock_for_use(self.transaction, &table, mode, self.request).await?;
+        } else if adds_constraint || adds_unvalidated_check(&change) {
+            tables.draft(view, &table, Arc::clone(&draft))?;
             self.freeze(view, &table).await?;
-            self.verify(&table, before, Arc::clone(before)).await?;
+            return if adds_constraint {
+                self.verify(&table, before, &draft).await
+            } else {
+                Ok(())
+            };
         }
-        if adds_constraint {
-            self.freeze(view, &table).await?;
-            self.verify(&table, before, draft).await
-        } else if self.transaction.is_private(table.id) {
-            Ok(())
-        } else {
-            Ok(self.transaction.install(view, table.id).await?)
+        self.redraft(view, &table, before, &target).await
+    }
+
+    /// Gives a table a draft that all its rows fit.
+    pub(super) async fn redraft(
+        &self,
+        view: &mut TableNames,
+        table: &Table,
+        before: &Schema,
+        target: &Schema,
+    ) -> Result<()> {
+        self.transaction.spill_before_alter(table, self.request).await?;
+        let draft = Arc::new(before.drafted(target, rand::random()));
+        self.transaction.tables().draft(view, table, draft)?;
+        if self.transaction.is_private(table.id) {
+            return Ok(());
         }
+        Ok(self.transaction.install(view, table.id).await?)
     }
 
     /// A column has one counter, which must continue if the transaction is rolled back.
@@ -89,7 +108,8 @@ impl Block<'_> {
     }
 
     /// Tests every row against a draft, and stores the entries of its new unique constraints.
-    async fn verify(&self, table: &Arc<Table>, before: &Schema, draft: Arc<Schema>) -> Result<()> {
+    async fn verify(&self, table: &Arc<Table>, before: &Schema, draft: &Schema) -> Result<()> {
+        let draft = Arc::new(draft.validated_only());
         // Whether the rows pass a check reveals their values.
         self.statements.node.access().check_right_on(Right::Read, &table.name)?;
         let known = Arc::new(Vec::from_iter(before.uniques.iter().map(|unique| unique.id)));
@@ -174,20 +194,22 @@ impl Block<'_> {
         &self,
         view: &mut TableNames,
         table: &Arc<Table>,
-        (before, target): (&Arc<Schema>, &Schema),
-        partition: Partition,
+        change: &SchemaChange,
+        target: &Schema,
     ) -> Result<()> {
+        let before = change.table.schema.as_ref().ok_or(Failure::Outdated)?;
         let tables = self.transaction.tables();
-        let stored = self.stored_rows(table);
-        let rows = self.statements.converted_rows(stored, (before, target), self.request)?;
+        let conversion = Conversion::new(&table.name, before, target, &change.computed)?;
+        let columns = conversion.positions();
+        let rows =
+            self.statements.converted_rows(self.stored_rows(table), conversion, self.request)?;
         if !self.transaction.is_private(table.id) {
             tables.draft(view, table, Arc::new(before.drafted(before, rand::random())))?;
             self.freeze(view, table).await?;
         }
-        let schema = before.copied(target);
-        let purpose = CopyPurpose::Rewrite(Box::new(schema.clone()), partition);
+        let purpose = CopyPurpose::Rewrite(Box::new(before.copied(target)), change.partition);
         let copy = tables.replace(view, table, purpose).await?;
-        if self.statements.fill(&copy, &Arc::new(schema), rows, self.request).await? > 0 {
+        if self.statements.fill(&copy, columns, rows, self.request).await? > 0 {
             self.transaction.note_filled(copy.id);
         }
         Ok(())

@@ -6,14 +6,16 @@ use breccia_node::{IndexState, IndexStatus};
 use breccia_postgres_dialect::ddl::IndexName;
 use breccia_postgres_values::{Error, SqlState};
 use breccia_types::{RequestError, Right};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Failure, rejected_or_unknown};
+use crate::progress::Notices;
 use crate::{Request, Statements};
 
-/// How long `create index` waits for the build, and how often it checks.
+/// How long `create index` waits for the build, and the bounds on the pause between its checks.
 const BUILD_WAIT_MAX: Duration = Duration::from_secs(600);
-const BUILD_POLL: Duration = Duration::from_millis(100);
+const BUILD_POLL_MIN: Duration = Duration::from_millis(5);
+const BUILD_POLL_MAX: Duration = Duration::from_millis(100);
 
 impl Statements {
     pub(super) async fn create_index(
@@ -46,7 +48,7 @@ impl Statements {
 
     async fn watch_build(&self, status: IndexStatus, request: Request<'_>) {
         let message = format!("index \"{}\" is still being built", status.index.name);
-        let building = timeout(BUILD_WAIT_MAX, self.await_build(status));
+        let building = timeout(BUILD_WAIT_MAX, self.await_build(status, request));
         if !matches!(request.cancel.run_until_cancelled(building).await, Some(Ok(true))) {
             let warning = Error::new(SqlState::WARNING, message);
             request.host.notice(warning.with_hint("`breccia index list` shows the progress."));
@@ -54,10 +56,13 @@ impl Statements {
     }
 
     /// Returns whether the build has ended, or `false` as soon as it has a problem.
-    async fn await_build(&self, mut status: IndexStatus) -> bool {
+    async fn await_build(&self, mut status: IndexStatus, request: Request<'_>) -> bool {
         let indexes = self.node.indexes();
+        let began = Instant::now();
+        let mut notices = Notices::start();
         while status.state == IndexState::Building && status.problem.is_none() {
-            sleep(BUILD_POLL).await;
+            notices.report(request, status.rows, "indexed");
+            sleep((began.elapsed() / 16).clamp(BUILD_POLL_MIN, BUILD_POLL_MAX)).await;
             let Ok(all) = indexes.list(Some(&status.table)).await else { return false };
             let Some(next) = all.into_iter().find(|it| it.index.id == status.index.id) else {
                 return true;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use breccia_node::LockError;
 use breccia_postgres_dialect::UserTable;
-use breccia_postgres_dialect::ddl::Action;
+use breccia_postgres_dialect::ddl::{Action, SchemaChange};
 use breccia_postgres_values::{Error, SqlState};
+use breccia_schema::{Change, Schema};
 use breccia_types::lock::TableMode;
 use breccia_types::{Right, Table, TableId};
 use tokio::time::Instant;
@@ -18,6 +19,15 @@ use crate::{Request, Statements, Transaction};
 /// How often a wait for another migration checks its timeout.
 const POLL: Duration = Duration::from_millis(100);
 
+/// How a definition is executed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Manner {
+    InBlock,
+    Alone,
+    /// By itself, and without ever making a writer wait.
+    Concurrent,
+}
+
 impl Statements {
     /// Takes the table locks of an action for `holder`, which lasts at least as long as the statement.
     /// After a wait, the statement must be analyzed again.
@@ -25,10 +35,13 @@ impl Statements {
         &self,
         action: &Action,
         holder: &Transaction,
-        is_in_block: bool,
+        manner: Manner,
         request: Request<'_>,
     ) -> Result<(), Failure> {
-        let (mut names, mode) = needs(action, is_in_block);
+        let (mut names, mode) = needs(action, manner);
+        if let Action::Alter(change) = action {
+            self.erase_lost_columns(change, holder, request).await?;
+        }
         names.dedup();
         for name in names {
             self.node.access().check_right_on(Right::Manage, name).map_err(definite)?;
@@ -93,17 +106,22 @@ impl Statements {
     }
 }
 
-/// Returns the tables of an action, and the mode in which it locks them. A change outside a
-/// transaction block stays online if it can, and then needs no lock.
-fn needs(action: &Action, is_in_block: bool) -> (Vec<&str>, Option<TableMode>) {
+/// Returns the tables of an action, and the mode in which it locks them.
+fn needs(action: &Action, manner: Manner) -> (Vec<&str>, Option<TableMode>) {
     let exclusive = Some(TableMode::AccessExclusive);
     // This mode excludes other definitions, but no writer.
-    let for_indexes = is_in_block.then_some(TableMode::ShareUpdateExclusive);
+    let for_indexes = (manner == Manner::InBlock).then_some(TableMode::ShareUpdateExclusive);
     match action {
         Action::DropTables(names) | Action::Truncate { tables: names, .. } => {
             (names.iter().map(String::as_str).collect(), exclusive)
         }
-        Action::Alter(change) => (vec![&change.table.name], exclusive.filter(|_| is_in_block)),
+        Action::RenameTable { table, .. } => (vec![&table.name], exclusive),
+        Action::Alter(change) if manner == Manner::InBlock && only_validates(change) => {
+            (vec![&change.table.name], for_indexes)
+        }
+        Action::Alter(change) => {
+            (vec![&change.table.name], exclusive.filter(|_| manner != Manner::Concurrent))
+        }
         Action::CreateIndex { index, .. } | Action::RenameIndex { index, .. } => {
             (vec![&index.table], for_indexes)
         }
@@ -112,4 +130,13 @@ fn needs(action: &Action, is_in_block: bool) -> (Vec<&str>, Option<TableMode>) {
         Action::SetFeed { table, .. } => (vec![table], None),
         _ => (Vec::new(), None),
     }
+}
+
+/// Whether a change only verifies checks that every write already satisfies.
+pub(super) fn only_validates(change: &SchemaChange) -> bool {
+    let Some(Change::Check { target }) = &change.schema.change else { return false };
+    let [mut old, mut new] =
+        [&change.schema, target].map(|it| Schema { change: None, ..it.clone() });
+    old.checks.iter_mut().chain(&mut new.checks).for_each(|check| check.is_not_valid = false);
+    old == new
 }

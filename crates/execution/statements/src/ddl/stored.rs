@@ -1,12 +1,15 @@
 //! Reads all rows of a frozen table, and converts them for a copy with another schema.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use breccia_node::{Consistency, Node};
-use breccia_postgres_values::{Context, Error, Result, Value, cast};
+use breccia_postgres_dialect::ddl::Computed;
+use breccia_postgres_dialect::tree::Expr;
+use breccia_postgres_dialect::{Scope, evaluate};
+use breccia_postgres_values::{Error, Result, Type, Value, cast};
 use breccia_resources::memory::Reservation;
-use breccia_schema::{Column, Schema};
+use breccia_schema::{Column, ColumnId, Schema};
 use breccia_shard::typed::RowCodec;
 use breccia_types::kv::{Expiry, Row, Scan};
 use breccia_types::{Right, Table, TableKind};
@@ -14,7 +17,7 @@ use futures::{StreamExt, stream};
 
 use super::Failure;
 use crate::errors::definite;
-use crate::load::{InputRow, WholeRows};
+use crate::load::{InputRow, InputRows};
 use crate::request::grow;
 use crate::{Request, Statements};
 
@@ -31,19 +34,24 @@ pub(super) struct StoredRows {
     memory: Reservation,
 }
 
-struct Converter {
-    stored: StoredRows,
-    page: VecDeque<Row>,
+/// The way from the rows of a table to those of its copy.
+pub(super) struct Conversion {
     codec: RowCodec,
-    /// Each column of the copy, with the origin of its values.
-    columns: Vec<(Column, Origin)>,
-    context: Context,
+    /// The columns that do not get their defaults, by their positions in the copy.
+    columns: BTreeMap<usize, (Column, Origin)>,
 }
 
 enum Origin {
-    /// The stored column at this position.
-    Column(usize, Column),
+    /// The stored column at this position, and its type.
+    Column(usize, Type),
     Constant(Value),
+    Using(Expr),
+}
+
+struct Converter {
+    stored: StoredRows,
+    page: VecDeque<Row>,
+    conversion: Conversion,
 }
 
 impl StoredRows {
@@ -70,17 +78,16 @@ impl StoredRows {
 }
 
 impl Statements {
-    /// Returns rows with the columns of `target`, which results from altering `before`. They must be
-    /// final by the time that the stream is polled.
-    pub(super) fn converted_rows(
+    /// Returns the converted rows, which must be final by the time that the stream is polled.
+    pub(super) fn converted_rows<'a>(
         &self,
         stored: StoredRows,
-        (before, target): (&Arc<Schema>, &Schema),
-        request: Request<'_>,
-    ) -> Result<WholeRows<'static>, Failure> {
+        conversion: Conversion,
+        request: Request<'a>,
+    ) -> Result<InputRows<'a>, Failure> {
         let name = &stored.table.name;
         if stored.table.options.kind == TableKind::Versioned {
-            let what = "changing the primary key or the shard key of a versioned table";
+            let what = "changing the keys or computing a column of a versioned table";
             let hint = format!(
                 "To change the shard key, load a copy from `breccia table stage {name} --partition RULE`."
             );
@@ -88,65 +95,79 @@ impl Statements {
         }
         self.node.access().check_right_on(Right::Read, name)?;
         self.node.access().check_right_on(Right::Write, name)?;
-        let columns = target.columns.iter().map(|it| Ok((it.clone(), origin(it, before)?)));
-        let converter = Converter {
-            codec: RowCodec::named(name, Arc::clone(before)),
-            columns: columns.collect::<Result<_>>()?,
-            context: request.host.scope().context.clone(),
-            page: VecDeque::new(),
-            stored,
-        };
-        let rows = stream::try_unfold(converter, |mut converter| async move {
-            let batch = converter.next_batch().await?;
-            Ok::<_, Error>((!batch.is_empty()).then_some((batch, converter)))
-        });
-        Ok(rows.boxed())
+        let converter = Converter { stored, page: VecDeque::new(), conversion };
+        Ok(stream::try_unfold(converter, move |it| it.next_batch(request)).boxed())
     }
 }
 
-fn origin(column: &Column, before: &Schema) -> Result<Origin> {
-    if let Some((position, old)) =
-        before.position_of(column.id).zip(before.column_with_id(column.id))
-    {
-        return Ok(Origin::Column(position, old.clone()));
+impl Conversion {
+    /// `target` must result from altering `before`.
+    pub(super) fn new(
+        table: &str,
+        before: &Arc<Schema>,
+        target: &Schema,
+        computed: &BTreeMap<ColumnId, Computed>,
+    ) -> Result<Self> {
+        let mut columns = BTreeMap::new();
+        for (position, column) in target.columns.iter().enumerate() {
+            let old = before.position_of(column.id).zip(before.column_with_id(column.id));
+            let origin = match (computed.get(&column.id), old) {
+                (Some(Computed::Default), _) => continue,
+                (Some(Computed::Using(expr)), _) => Origin::Using(expr.clone()),
+                (None, Some((position, old))) => Origin::Column(position, old.ty),
+                (None, None) => {
+                    Origin::Constant(column.decode(column.lineage.fill().unwrap_or("null"))?)
+                }
+            };
+            columns.insert(position, (column.clone(), origin));
+        }
+        Ok(Self { codec: RowCodec::named(table, Arc::clone(before)), columns })
     }
-    column.decode(column.lineage.fill().unwrap_or("null")).map(Origin::Constant)
+
+    /// Returns the positions of the columns for which a converted row has values.
+    pub(super) fn positions(&self) -> Vec<usize> {
+        self.columns.keys().copied().collect()
+    }
+
+    fn convert(&mut self, row: &Row, scope: &Scope<'_>) -> Result<Vec<Value>> {
+        let decoded = self.codec.decode(&row.key, &row.value);
+        let old = decoded.map_err(|it| breccia_schema::error_of(&it))?;
+        let values = self.columns.values().map(|(column, origin)| {
+            let converted = match origin {
+                Origin::Constant(value) => Ok(value.clone()),
+                Origin::Column(position, ty) => {
+                    let value = old.get(*position).cloned().unwrap_or(Value::Null);
+                    cast::cast(value, *ty, column.ty, scope.context)
+                }
+                Origin::Using(expr) => evaluate(expr, &old, &[], scope)
+                    .and_then(|value| cast::cast(value, expr.ty, column.ty, scope.context)),
+            };
+            converted.map_err(|error| error.with_column(&column.name))
+        });
+        values.collect()
+    }
 }
 
 impl Converter {
-    /// Returns an empty batch after the last row.
-    async fn next_batch(&mut self) -> Result<Vec<InputRow>> {
-        while self.page.is_empty()
-            && let Some(page) = self.stored.next_page().await?
-        {
+    /// Returns `None` after the last row.
+    async fn next_batch(mut self, request: Request<'_>) -> Result<Option<(Vec<InputRow>, Self)>> {
+        while self.page.is_empty() {
+            let Some(page) = self.stored.next_page().await? else { return Ok(None) };
             self.page = page.into();
         }
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        while bytes < BATCH_BYTES
-            && let Some(row) = self.page.pop_front()
-        {
-            let values = self.convert(&row)?;
-            bytes += values.iter().map(Value::size_bytes).sum::<usize>();
-            let expiry = Some(row.expires_at.map_or(Expiry::Never, Expiry::At));
-            batch.push(InputRow { line: 0, values, expiry });
-        }
-        Ok(batch)
-    }
-
-    fn convert(&mut self, row: &Row) -> Result<Vec<Value>> {
-        let decoded = self.codec.decode(&row.key, &row.value);
-        let mut old = decoded.map_err(|it| breccia_schema::error_of(&it))?;
-        let values = self.columns.iter().map(|(column, origin)| match origin {
-            Origin::Constant(value) => Ok(value.clone()),
-            Origin::Column(position, former) => {
-                let value = old
-                    .get_mut(*position)
-                    .map_or(Value::Null, |it| std::mem::replace(it, Value::Null));
-                let converted = cast::cast(value, former.ty, column.ty, &self.context);
-                converted.map_err(|error| error.with_column(&column.name))
+        let converting = request.compute(move |scope, _| {
+            let mut batch = Vec::new();
+            let mut bytes = 0;
+            while bytes < BATCH_BYTES
+                && let Some(row) = self.page.pop_front()
+            {
+                let values = self.conversion.convert(&row, scope)?;
+                bytes += values.iter().map(Value::size_bytes).sum::<usize>();
+                let expiry = Some(row.expires_at.map_or(Expiry::Never, Expiry::At));
+                batch.push(InputRow { line: 0, values, expiry });
             }
+            Ok(Some((batch, self)))
         });
-        values.collect()
+        converting.await
     }
 }

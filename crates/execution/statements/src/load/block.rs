@@ -52,10 +52,11 @@ impl Destination {
                 self.spill(transaction, first, source, request).await
             };
         }
+        let own = Self { is_fresh: transaction.is_unused(self.table.id), ..self.clone() };
         transaction.store(self.table.id).await?;
         transaction.note_stored(self.table.id, transaction.tick());
         transaction.note_filled(self.table.id);
-        staged_result(self.write_all(Some(first), source, request).await)
+        staged_result(own.write_all(Some(first), source, request).await)
     }
 
     async fn apply(
@@ -155,7 +156,7 @@ impl Destination {
     ) -> Result<u64> {
         let mut view = transaction.view();
         let copy = transaction.tables().replace(&mut view, &self.table, CopyPurpose::Load).await;
-        let staged = Self { table: copy.map_err(definite)?, ..self.clone() };
+        let staged = self.clone().into_fresh(copy.map_err(definite)?);
         let count = staged_result(staged.write_all(Some(first), source, request).await)?;
         transaction.note_filled(staged.table.id);
         transaction.set_view(view)?;

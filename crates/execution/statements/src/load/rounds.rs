@@ -28,7 +28,7 @@ const ROUNDS_MAX: usize = 3;
 /// A part is one command, for which the other writes of its shard wait.
 const PART_BYTES: usize = 256 << 10;
 /// The parts of one round that are written at a time.
-const PARTS_MAX: usize = 32;
+pub(super) const PARTS_MAX: usize = 32;
 /// How long a part is retried while its shard is busy or has no leader.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -69,7 +69,8 @@ impl Destination {
             if source.has_ended() {
                 break;
             }
-            match source.round(ROUND_ROWS, ROUND_BYTES).await {
+            let steps = ROUND_ROWS * if self.is_packed() { source.steps_per_row() } else { 1 };
+            match source.round(steps, ROUND_BYTES).await {
                 Ok(round) => next = Some(round),
                 Err(error) => progress.fail(error),
             }
@@ -88,6 +89,9 @@ impl Destination {
 
     async fn write_round(self, round: Round, cancel: CancellationToken) -> Progress {
         let Round { rows, memory: _memory } = round;
+        if self.is_packed() {
+            return self.write_packed(rows, &cancel).await;
+        }
         let parts = self.partition(rows);
         let writes: Vec<_> =
             parts.iter().map(|part| self.write_part(&part.rows, &cancel)).collect();
@@ -117,38 +121,15 @@ impl Destination {
             part.rows.push(row);
         }
         parts.extend(open.into_values());
-        // Shards insert sorted rows faster. Duplicates keep their order, for the line in the error.
-        for part in &mut parts {
-            part.rows.sort_by(|left, right| left.row.key.cmp(&right.row.key));
-        }
         parts
     }
 
     async fn write_part(&self, rows: &[LoadRow], cancel: &CancellationToken) -> Result<u64, Error> {
-        use RequestError::{Busy, DeadlineExceeded, LockTimeout, OutcomeUnknown, ShardUnavailable};
-        if cancel.is_cancelled() {
-            return Err(canceled());
-        }
         // The id keeps a retry from mistaking its own rows for duplicates.
         let id = StatementId::new(RequestId::new(rand::random()), &[]);
         let id = rows.first().map(|first| id.beside(&self.table, &first.row.key));
-        let deadline = Instant::now() + RETRY_TIMEOUT;
-        let mut doubt = None;
-        loop {
-            let Err(error) = self.insert(rows, Report::Nothing, id).await else {
-                return Ok(rows.len() as u64);
-            };
-            match &error {
-                Busy { .. } | ShardUnavailable { .. } => {}
-                LockTimeout { .. } if RequestContext::current().lock_timeout().is_none() => {}
-                OutcomeUnknown { .. } | DeadlineExceeded => doubt = Some(error.clone()),
-                _ => return Err(self.failure(doubt.unwrap_or(error), rows)),
-            }
-            if cancel.is_cancelled() || Instant::now() >= deadline {
-                return Err(error_of(doubt.unwrap_or(error)));
-            }
-            sleep(RETRY_PAUSE).await;
-        }
+        let inserted = persistently(|| self.insert(rows, Report::Nothing, id), cancel).await?;
+        inserted.map(|_| rows.len() as u64).map_err(|error| self.failure(error, rows))
     }
 
     /// Inserts rows in one transaction.
@@ -196,6 +177,35 @@ impl Destination {
     }
 }
 
+/// Repeats a write that has a request id while its shard is busy or has no leader.
+pub(super) async fn persistently<T, F: Future<Output = Result<T, RequestError>>>(
+    write: impl Fn() -> F,
+    cancel: &CancellationToken,
+) -> Result<Result<T, RequestError>, Error> {
+    use RequestError::{Busy, DeadlineExceeded, LockTimeout, OutcomeUnknown, ShardUnavailable};
+    if cancel.is_cancelled() {
+        return Err(canceled());
+    }
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let mut doubt = None;
+    loop {
+        let error = match write().await {
+            Ok(written) => return Ok(Ok(written)),
+            Err(error) => error,
+        };
+        match &error {
+            Busy { .. } | ShardUnavailable { .. } => {}
+            LockTimeout { .. } if RequestContext::current().lock_timeout().is_none() => {}
+            OutcomeUnknown { .. } | DeadlineExceeded => doubt = Some(error.clone()),
+            _ => return Ok(Err(doubt.unwrap_or(error))),
+        }
+        if cancel.is_cancelled() || Instant::now() >= deadline {
+            return Err(error_of(doubt.unwrap_or(error)));
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
 impl Progress {
     fn add(&mut self, round: Result<Self, JoinError>) {
         let Self { rows, error } = round.unwrap_or_else(|error| Self {
@@ -209,7 +219,7 @@ impl Progress {
     }
 
     /// Keeps the first error, unless a later one makes the number of rows uncertain.
-    fn fail(&mut self, error: Error) {
+    pub(super) fn fail(&mut self, error: Error) {
         if self.error.is_none() || error.state() == SqlState::STATEMENT_COMPLETION_UNKNOWN {
             self.error = Some(error);
         }

@@ -66,11 +66,16 @@ impl<'a> Source<'a> {
         self.has_ended
     }
 
+    /// The steps that a row takes in a transaction.
+    pub(super) fn steps_per_row(&self) -> usize {
+        1 + ENTRY_STEPS * self.destination.schema.enforced_uniques().count()
+    }
+
     /// Reads until a limit is exceeded or the source has ended, but never both.
     pub(super) async fn round(&mut self, rows_max: usize, bytes_max: usize) -> Result<Round> {
         let request = self.request;
         let uniques = self.destination.schema.enforced_uniques().count();
-        let rows_max = rows_max / (1 + ENTRY_STEPS * uniques);
+        let rows_max = rows_max / self.steps_per_row();
         let mut round = Round { rows: Vec::new(), memory: request.account.reservation() };
         let mut bytes = 0;
         while !self.has_ended && round.rows.len() <= rows_max && bytes <= bytes_max {
@@ -104,7 +109,7 @@ impl<'a> Source<'a> {
         }
         let bytes = rows.iter().map(InputRow::size_bytes).sum();
         grow(&self.batch_memory, bytes).await?;
-        let Destination { node, name, table, schema } = self.destination.clone();
+        let Destination { node, name, table, schema, .. } = self.destination.clone();
         let builder = match self.current.take() {
             Some(previous) if previous.columns == columns => previous.builder,
             _ => {

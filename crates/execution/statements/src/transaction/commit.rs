@@ -173,13 +173,14 @@ impl Transaction {
     /// on that lock.
     fn lock_steps(&self) -> Vec<TableStep> {
         let rows = self.locks.rows();
-        let names = self.names();
+        let names = self.names().unwrap_or_default();
+        let discarded = Vec::from_iter(names.discarded().map(|(table, _)| table));
         let buffer = self.buffer.lock();
         let mut actions = HashMap::new();
         let mut steps = Vec::new();
         for (id, key, mode) in rows {
             let Some(table) = buffer.locked_tables.get(&id) else { continue };
-            let is_replaced = names.as_ref().is_some_and(|it| it.replaced(&table.name) == Some(id));
+            let is_replaced = discarded.contains(&id);
             // The validation would reject an update that this mode allows.
             let is_shared = mode == RowMode::KeyShare && self.has_snapshot();
             if buffer.overlay.get(id, &key).is_none() && !is_replaced && !is_shared {

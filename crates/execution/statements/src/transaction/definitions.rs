@@ -105,7 +105,7 @@ impl Transaction {
         let mut own = BTreeSet::from_iter(view.altered().map(|(_, name)| name));
         let mut tables = shared.tables().to_vec();
         tables.retain(|table| !view.contains(&table.name) && !own.contains(table.name.as_str()));
-        own.extend(view.all().filter(|name| view.copy(name).is_some()));
+        own.extend(view.all().filter(|name| view.is_held(name)));
         for name in own {
             let position = known.binary_search_by(|table| table.name.as_str().cmp(name));
             let found = position.ok().and_then(|position| known.get(position));

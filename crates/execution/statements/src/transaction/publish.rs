@@ -25,10 +25,11 @@ impl Transaction {
     /// only once.
     pub(crate) async fn store_copies(&self) -> Result<()> {
         let Some(names) = self.names() else { return Ok(()) };
+        let named = names.copies();
         let mut copies = Vec::new();
         let mut size = Size::default();
         for log in self.buffer.lock().logs.values() {
-            if names.copy(&log.table.name) == Some(log.table.id) {
+            if named.contains(&log.table.id) {
                 let schema = names
                     .schema(log.table.id)
                     .cloned()
@@ -70,7 +71,7 @@ impl Transaction {
             self.store(copy).await?;
         }
         let copies = Vec::from_iter(self.definitions.lock().copies.keys().copied());
-        for table in copies.into_iter().chain(view.all().filter_map(|name| view.replaced(name))) {
+        for table in copies.into_iter().chain(view.discarded().map(|(table, _)| table)) {
             self.discard(table);
         }
         Ok(())
@@ -81,7 +82,7 @@ impl Transaction {
     fn check_isolation(&self, view: &TableNames) -> Result<()> {
         let has_read = self.isolation == Isolation::Serializable
             && self.snapshot().is_some_and(|snapshot| snapshot.is_used());
-        let Some(name) = view.all().find(|name| has_read && view.replaced(name).is_some()) else {
+        let Some((_, name)) = view.discarded().next().filter(|_| has_read) else {
             return Ok(());
         };
         let what = format!(

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::MetaWrite;
+use breccia_meta::rules::RulesChange;
+use breccia_node::typed::RestoredSchema;
 use breccia_node::{PublishOptions, TableStep};
 use breccia_postgres_dialect::write::Isolation;
 use breccia_shard::kv::condition::tag_of;
@@ -12,6 +15,7 @@ use breccia_types::kv::{History, KvReply, KvWrite, Scan};
 use breccia_types::table::RowKind;
 use breccia_types::transaction::Step;
 use breccia_types::{Column, ColumnType, RequestError, Table, TableOptions, Timestamp};
+use breccia_types::{Command, ShardId};
 use bytes::Bytes;
 
 use crate::cluster::{Client, node};
@@ -305,4 +309,28 @@ async fn the_limits_of_a_page_apply_to_the_rows_that_clients_see() {
     let table = client.node.table("v").await.unwrap();
     let history = History { key: "1".into(), from: Timestamp::MIN, to: Timestamp::MAX, limit: 10 };
     assert_eq!(client.node.history(&table, history).await.unwrap().len(), 7);
+}
+
+#[tokio::test]
+async fn the_values_of_a_column_that_a_recovery_has_lost_never_appear_in_another() {
+    let client = crate::blocks::client().await;
+    let node = &client.node;
+    let older = node.catalog().schema_of(node.table("t").await.unwrap().id).unwrap();
+    script(&client, "alter table t add lost text").await;
+    // The catalog returns to the older schema, but the shards keep the newer rows.
+    let staged = node.replacements().stage("t", None, false).await.unwrap();
+    let row = r#"{"id":1,"n":10,"lost":"secret"}"#;
+    node.write(&staged, staged.put("1".into(), row.into()), None).await.unwrap();
+    let restored = RestoredSchema { schema: (*older).clone(), counters: Vec::new() };
+    node.typed_tables().restore_schema("t", staged.id, Some(restored)).await.unwrap();
+    node.replacements().publish("t", Default::default()).await.unwrap();
+    let payload = breccia_meta::encode_write(&MetaWrite::Rules { change: RulesChange::Recover });
+    let command = Command { service: breccia_meta::SERVICE_ID, request_id: None, payload };
+    node.transactions().send_raw(ShardId::META, command).await.unwrap().unwrap();
+
+    script(&client, "select * from t => 1|10").await;
+    let lines = "alter table t rename n to m\nalter table t add other text => error 55000";
+    crate::blocks::begin(&client, lines).await.roll_back_to(0).await;
+    script(&client, "alter table t add other text default 'new'\nselect * from t => 1|10|new")
+        .await;
 }

@@ -313,3 +313,72 @@ async fn a_snapshot_reads_its_own_drafts() {
     }
     script(&client, "select * from t order by id => 1|10|11|11; 2|20|1|1").await;
 }
+
+#[tokio::test]
+async fn a_lone_alter_table_waits_for_open_writers_instead_of_failing_them() {
+    let client = client().await;
+    for sql in ["alter table t add m int default 1", "alter table t add check (n > 0)"] {
+        let writer = begin(&client, "update t set n = n + 1").await;
+        let altering = client.start(sql).await;
+        script(&client, "select count(*) from t => 2").await;
+        script(&writer, "commit").await;
+        assert_eq!(altering.await.unwrap(), "ALTER TABLE");
+    }
+    script(&client, "select * from t order by id => 1|12|1; 2|22|1").await;
+}
+
+#[tokio::test]
+async fn an_unvalidated_check_holds_for_new_rows_and_spares_the_old_ones() {
+    let client = client().await;
+    let shown =
+        "select convalidated, pg_get_constraintdef(oid) from pg_constraint where conname = 'big'";
+    let lines = format!(
+        "alter table t add constraint big check (n > 15) not valid
+        {shown} => f|CHECK ((n > 15)) NOT VALID
+        insert into t values (3, 5) => error 23514
+        update t set n = n + 1 => error 23514
+        alter table t alter n set not null, alter n type smallint
+        alter table t add m serial
+        alter table t validate constraint big => error 23514
+        alter table t validate constraint t_pkey => error 42809
+        alter table t validate constraint other => error 42704"
+    );
+    script(&client, &lines).await;
+    begin(&client, "alter table t validate constraint big => error 23514")
+        .await
+        .roll_back_to(0)
+        .await;
+    assert!(matches!(
+        put(&client, "3", r#"{"id":3,"n":1,"m":0}"#).await,
+        Err(RequestError::Violation(_))
+    ));
+
+    script(&client, "delete from t where id = 1").await;
+    let writer = begin(&client, "update t set n = 30").await;
+    let block = begin(&client, "select 1").await;
+    let validating = block.start("alter table t validate constraint big").await;
+    script(&writer, "commit").await;
+    assert_eq!(validating.await.unwrap(), "ALTER TABLE");
+    script(&block, "commit").await;
+    script(&client, &format!("{shown} => t|CHECK ((n > 15))")).await;
+}
+
+#[tokio::test]
+async fn a_copy_computes_the_values_that_no_rewrite_can() {
+    let client = client().await;
+    let lines = "alter table t add u uuid not null default gen_random_uuid(), add s serial unique
+        select count(distinct u), sum(s) from t => 2|3
+        insert into t (n) values (30) returning id, s => 3|3; INSERT 0 1
+        alter table t alter n type text using 'no. ' || n + id, drop u
+        alter table t alter n type varchar(5) using n::varchar(5)
+        select n from t order by id => no. 1; no. 2; no. 3
+        alter table t alter n type int using n::int + 1 => error 22P02
+        alter table t alter n type int using nullif(id, 2), alter n set not null => error 23502
+        create table keyless as select n from t
+        alter table keyless add id bigint generated always as identity primary key
+        select max(id) from keyless => 3
+        create unique index by_n on keyless (n)
+        alter table keyless add constraint one_n unique using index by_n
+        select conname from pg_constraint where contype = 'u' order by 1 => one_n; t_s_key";
+    script(&client, lines).await;
+}

@@ -130,6 +130,7 @@ async fn install(node: &Node, table: &Table, schema: Schema) {
     // A shard ignores older rules than its own, whose revision is a timestamp.
     let revision = (1 << 60) + schema.revision;
     let rule = SchemaRule {
+        renames: 0,
         name: table.name.clone(),
         partition: table.options.partition,
         is_versioned: false,

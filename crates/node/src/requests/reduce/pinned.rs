@@ -163,7 +163,7 @@ impl LocalReducer {
             let (reply, permit) = spawn_blocking(reading).await.map_err(internal)?;
             let reply = reply.map_err(|error| pin.shard.or_retry(error))?;
             permit.into_iter().for_each(|permit| permit.finish(reply_bytes(&reply)));
-            pin.shard.data.check_table(read.table.id)?;
+            pin.shard.data.check_named(read.table.to_ref())?;
             Ok(reply)
         };
         // A failure would lose the snapshot, so a read waits for memory until its deadline.

@@ -53,7 +53,7 @@ impl ShardReader {
         let checked = partial.and_then(|partial| {
             let id = order.table.id;
             if !reduction.reads_previous_copy(id) || found.data.dropped().is_gone(id) {
-                found.data.check_table(id)?;
+                found.data.check_named(order.table.to_ref())?;
             }
             Ok(Part { partial: Some(partial), read: rows.read() })
         });

@@ -193,7 +193,7 @@ impl Pin {
         stored.begin(snapshot.now());
         for (id, key) in rows {
             let kind = if self.is_versioned(*id) { RowKind::Versioned } else { RowKind::Plain };
-            let row = stored.get(TableRef { id: *id, kind }, key)?;
+            let row = stored.get(TableRef::new(*id, kind), key)?;
             if row.and_then(|row| row.expires_at).is_some_and(|at| at < until) {
                 return Ok(true);
             }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{Bequest, Call, Granted, LockCall, Owner, RowLockTable, Standing, Target, Want};
 
-const TABLE: TableRef = TableRef { id: TableId::new(100), kind: RowKind::Plain };
+const TABLE: TableRef = TableRef::new(TableId::new(100), RowKind::Plain);
 
 const fn owner(id: u64) -> Owner {
     Owner { node: NodeId::new(1), id }

@@ -173,7 +173,7 @@ impl LocalShard {
     fn uses_dropped_table(&self, request: &Request) -> bool {
         let dropped = self.data.dropped();
         let mut tables = request.steps().iter().filter_map(|placed| placed.step.table());
-        tables.any(|table| dropped.contains(table.id))
+        tables.any(|table| dropped.rejects(table))
     }
 
     fn propose_now(&self, commands: Vec<Command>) -> Result<Submitted, WaitError> {

@@ -22,7 +22,7 @@ const CLAIM_BYTES_MIN: usize = 19;
 
 static TABLE: LazyLock<Arc<Table>> = LazyLock::new(|| {
     let name = "(advisory locks)".to_owned();
-    Arc::new(Table { id: ADVISORY_LOCKS_TABLE_ID, name, options: TableOptions::default() })
+    Arc::new(Table::new(ADVISORY_LOCKS_TABLE_ID, name, TableOptions::default()))
 });
 
 /// A request in the queue of a lock. It is granted once no conflicting claim precedes it.

@@ -12,7 +12,7 @@ use breccia_transactions::is_unknown;
 use breccia_types::kv::Row;
 use breccia_types::limits::TRANSACTION_BYTES_MAX;
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
-use breccia_types::{RequestError, Retention, ShardId, TableView};
+use breccia_types::{RequestError, Retention, ShardId};
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, TryStreamExt};
 use tokio::time::Instant;
@@ -145,7 +145,7 @@ impl Reads<'_> {
             _ => ReadOperation::MultiGet { keys },
         };
         let retention = Retention::default();
-        let table = TableView { id: location.table.id, kind: location.table.kind, retention };
+        let table = location.table.view(retention);
         let is_stored = self.cluster.view.can_pack();
         let read = read_with_spills(self.spills, &KvRead { table, operation, is_stored });
         // A read waits for pending writes, which is a wait for locks.

@@ -206,7 +206,7 @@ mod tests {
             ttl: Some(Duration::from_secs(60)),
             ..TableOptions::default()
         };
-        Table { id: TableId::new(16), name: "t".into(), options }
+        Table::new(TableId::new(16), "t".into(), options)
     }
 
     fn put(content: Content, expiry: Option<Expiry>) -> RowCommand {

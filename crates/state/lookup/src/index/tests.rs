@@ -59,7 +59,7 @@ fn ranked(indexes: &str, condition: &Condition, order: &str) -> Result<Vec<Looku
         |it: &str| SortKey { column: Some(it.into()), is_descending: false, nulls_first: false };
     let top = Top { order: order.split_whitespace().map(key).collect(), rows: 5 };
     let options = TableOptions { columns: columns.to_vec(), ..TableOptions::default() };
-    let table = Table { id: TableId::new(16), name: "t".into(), options };
+    let table = Table::new(TableId::new(16), "t".into(), options);
     Lookup::ranked(&table, &indexes, condition, (!order.is_empty()).then_some(&top))
 }
 

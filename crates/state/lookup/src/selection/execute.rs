@@ -213,7 +213,7 @@ impl<'r> Source<'r> for Indexed<'r> {
     }
 
     fn table_ref(&self) -> TableRef {
-        TableRef { id: self.table.id, kind: self.table.kind }
+        self.table.to_ref()
     }
 
     fn permitted_keys(&self) -> KeyRange {

@@ -6,6 +6,7 @@
 //! A table that gets a primary key is recorded with its unchanged rule, because the results of
 //! statements on one key move from the slot of their request id to that of the key.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use breccia_types::limits::REQUEST_ID_REMEMBERED;
@@ -38,6 +39,15 @@ impl FormerPartitions {
     /// Returns the earlier rules of a table under which a request may still be retried.
     pub fn of(&self, table: &str, now: Timestamp) -> impl Iterator<Item = Partition> {
         self.0.iter().filter(move |it| it.until > now && it.table == table).map(|it| it.partition)
+    }
+
+    /// Makes the rules follow the tables that get these names.
+    pub(super) fn rename(&mut self, names: &BTreeMap<&str, &str>) {
+        for former in &mut self.0 {
+            if let Some(&name) = names.get(former.table.as_str()) {
+                name.clone_into(&mut former.table);
+            }
+        }
     }
 
     pub(super) fn record(&mut self, table: &str, partition: Partition, now: Timestamp) {

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use breccia_schema::{Change, Schema};
+use breccia_schema::{Change, Rewrite, Schema};
 use breccia_types::limits::REQUEST_ID_REMEMBERED;
 use breccia_types::{Table, TableId, Timestamp};
 use bytes::Bytes;
@@ -100,7 +100,7 @@ pub enum PassStep {
         /// The request.
         origin: PassOrigin,
     },
-    /// Has the shards stop a pass, unless it is a rewrite.
+    /// Has the shards stop a pass, unless it is a rewrite that must be completed.
     Stop {
         /// The pass.
         id: PassId,
@@ -144,6 +144,12 @@ pub(super) fn apply(
         PassStep::Edit { origin, definition } => start_edit(records, origin, definition, now),
         PassStep::Alter { origin, from, mut to } => {
             if let Some(old) = records.schema_rule(origin.table)? {
+                // The new column would get the values of a lost one that had its id.
+                if to.advanced().last_column_id > old.schema.last_column_id
+                    && rules.typed.may_have_lost_columns(origin.table)
+                {
+                    return Ok(refused(MetaRefusal::Superseded));
+                }
                 to = with_phases(&rules, origin.table, &old.schema, to);
             }
             let work = work_of(&to);
@@ -161,7 +167,14 @@ pub(super) fn apply(
             start(records, origin, Some(definition), now)
         }
         PassStep::Stop { id, end } => {
-            rules.stop_pass(id, end, now);
+            let table = rules.pass(id).map(|pass| pass.origin.table);
+            let rule = table.map(|table| records.schema_rule(table)).transpose()?.flatten();
+            // The consumers of a feed need every row in its new form.
+            let is_optional = rule.is_some_and(|rule| rule.schema.only_packs())
+                && table.is_some_and(|table| rules.retention(table).is_none());
+            if is_optional || rules.pass(id).is_some_and(|pass| pass.kind != PassKind::Rewrite) {
+                rules.stop_pass(id, end, now);
+            }
             records.put_rules(&rules);
             Ok(MetaReply::Done)
         }
@@ -188,12 +201,7 @@ fn with_phases(
         to.republish_rows(old);
     }
     // A rewrite cannot fail, so it would pass over rows that do not fit the old schema.
-    let needs_check = match work_of(&to) {
-        Some(Work::Rewrite) => rules.typed.unverified.contains(&table),
-        None => to.last_column_id > old.last_column_id && rules.typed.may_have_lost_columns(table),
-        Some(_) => false,
-    };
-    if !needs_check {
+    if work_of(&to) != Some(Work::Rewrite) || !rules.typed.unverified.contains(&table) {
         return to;
     }
     let revision = to.revision;
@@ -237,6 +245,8 @@ fn finish(
     now: Timestamp,
 ) -> Result<(), MetaError> {
     let stop = pass.stop.take();
+    let rule = records.schema_rule(pass.origin.table)?;
+    let packs = rule.is_some_and(|rule| rule.schema.rewrites().contains(&Rewrite::Pack));
     let mut next = None;
     if !pass.kind.is_edit() {
         if let Some(stop) = stop {
@@ -252,7 +262,11 @@ fn finish(
         let table = pass.origin.table;
         rules.typed.unclaimed.retain(|id, since| *id != table || *since >= pass.phase.0);
     } else if pass.kind == PassKind::Check && result.end == PassEnd::Done {
-        rules.typed.trust(pass.origin.table);
+        rules.typed.unverified.remove(&pass.origin.table);
+    } else if packs && result.end == PassEnd::Done {
+        // A recovery during the pass may have brought back rows behind its cursors.
+        let table = pass.origin.table;
+        rules.typed.recovered.retain(|id, since| *id != table || *since >= pass.phase.0);
     }
     rules.wanted.passes.remove(&pass.phase);
     rules.revise(now);
@@ -285,7 +299,7 @@ fn advance_schema(
         return Ok(None);
     };
     let from = Some(rule.schema.revision);
-    if *end == PassEnd::Done {
+    if *end == PassEnd::Done || (*end == PassEnd::Canceled && rule.schema.only_packs()) {
         let schema = rule.schema.advanced();
         let next = work_of(&schema).map(|it| Definition::new(&table, Some(schema.revision), it));
         let reply = set_schema(records, &table.name, table.id, from, Some(schema), now)?;
@@ -400,7 +414,6 @@ impl RulesRecord {
 
     fn stop_pass(&mut self, id: PassId, end: PassEnd, now: Timestamp) {
         if let Some(pass) = self.passes.iter_mut().find(|pass| pass.origin.id == id)
-            && pass.kind != PassKind::Rewrite
             && let Some(rule) = self.wanted.passes.get_mut(&pass.phase)
             && !rule.is_stopped
         {

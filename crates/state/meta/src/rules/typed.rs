@@ -7,6 +7,7 @@ mod copies;
 pub mod history;
 pub mod identities;
 pub mod migrations;
+mod renames;
 mod schemas;
 mod successors;
 
@@ -24,6 +25,7 @@ pub(crate) use self::copies::table_or_copy;
 pub use self::copies::{BlockChange, COPY_LEASE, CopySource, Switch, is_private, private_name};
 use self::identities::{Counter, CounterChange};
 use self::migrations::MigrationStep;
+pub use self::renames::Rename;
 pub(crate) use self::schemas::{keep_columns, set_schema};
 pub use self::schemas::{mirrored, renamed_columns};
 pub(crate) use self::successors::FormerCounters;
@@ -166,9 +168,9 @@ pub struct TypedRecord {
     /// The tables whose rows no shard has checked since a table restore or a recovery.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) unverified: BTreeSet<TableId>,
-    /// Those among them whose packed rows may have columns that a recovery has lost.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    recovered: BTreeSet<TableId>,
+    /// The tables whose rows may have columns that a recovery has lost, with its revision.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) recovered: BTreeMap<TableId, u64>,
     /// The tables whose unique values may lack entries, with the revision since which they may.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) unclaimed: BTreeMap<TableId, u64>,
@@ -181,16 +183,10 @@ impl TypedRecord {
         self.unclaimed.contains_key(&table)
     }
 
-    /// Whether a table's rows must be checked before it gets a column, whose id they may have used.
+    /// Whether a table's rows must be packed again before it gets a column, whose id they may have used.
     #[must_use]
     pub fn may_have_lost_columns(&self, table: TableId) -> bool {
-        self.recovered.contains(&table)
-    }
-
-    /// Records that no row of a table contradicts its schema.
-    pub(super) fn trust(&mut self, table: TableId) {
-        self.unverified.remove(&table);
-        self.recovered.remove(&table);
+        self.recovered.contains_key(&table)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -338,7 +334,7 @@ impl Changing<'_, '_, '_> {
         for table in self.rules.typed.unverified.clone() {
             self.distrust_entries(table)?;
             if self.records.level()? >= Level::SPILLS {
-                self.rules.typed.recovered.insert(table);
+                self.rules.typed.recovered.insert(table, self.rules.wanted.revision);
             }
         }
         self.skip_identities()
@@ -366,7 +362,8 @@ impl RulesRecord {
         now: Timestamp,
     ) -> Result<(), MetaError> {
         self.typed.restored.remove(&table);
-        self.typed.trust(table);
+        self.typed.unverified.remove(&table);
+        self.typed.recovered.remove(&table);
         self.end_private(table, now);
         self.end_draft(table, now);
         self.keep_counters(records, table)?;

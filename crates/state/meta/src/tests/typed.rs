@@ -138,7 +138,7 @@ fn the_records_have_stable_formats_and_end_with_the_last_copy_of_their_table() {
 }
 
 #[test]
-fn the_first_rewrite_or_new_column_after_a_recovery_checks_the_rows_first() {
+fn after_a_recovery_a_rewrite_checks_the_rows_first_and_a_new_column_needs_a_rewrite() {
     use PassKind::{Check, Rewrite};
     assert_eq!(phases_after_a_recovery(Schema::packing), [Check, Rewrite, Rewrite]);
     let adding = |old: &Schema| {
@@ -146,7 +146,7 @@ fn the_first_rewrite_or_new_column_after_a_recovery_checks_the_rows_first() {
         let column = Column::new(ColumnId(0), name, Type::INT2, Modifier::NONE);
         old.alter(&[Alteration::AddColumn { column, fill: None }])
     };
-    assert_eq!(phases_after_a_recovery(adding), [Check]);
+    assert_eq!(phases_after_a_recovery(adding), []);
 }
 
 /// Changes a table twice.
@@ -190,8 +190,14 @@ fn a_restore_to_a_moment_learns_that_a_change_has_packed_its_table() {
         PassOrigin { id: PassId(1), statement: None, user: "u".into(), name: "t".into(), table };
     let step = PassStep::Alter { origin, from: Some(1), to };
     shard.write(&MetaWrite::Rules { change: RulesChange::Pass { step } });
-    let last = history::last_change(shard.shard.as_ref(), table, Timestamp::MIN, Timestamp::MAX);
-    assert!(last.expect("reads").and_then(|entry| entry.schema).expect("exists").is_packed);
+    let last = history::last_changes(shard.shard.as_ref(), Timestamp::MIN, Timestamp::MAX);
+    assert!(
+        last.expect("reads")
+            .remove(&table)
+            .and_then(|entry| entry.schema)
+            .expect("exists")
+            .is_packed
+    );
 }
 
 #[test]

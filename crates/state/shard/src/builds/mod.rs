@@ -30,6 +30,7 @@ use breccia_types::{ColumnType, Index, TableId};
 
 pub use self::plan::{Unfinished, next_step, unfinished};
 use self::rows::IndexedRows;
+pub use self::rows::STEP_ROWS_MAX;
 pub(crate) use self::state::state_key;
 pub use self::state::{BuildState, is_readable, on_range_deleted};
 pub use self::step::{BuildService, SERVICE_ID, Step};

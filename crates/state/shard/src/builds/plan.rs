@@ -7,7 +7,7 @@ use breccia_types::kv::Direction;
 use breccia_types::{Index, TableId, Timestamp};
 use bytes::Bytes;
 
-use super::rows::{IndexedRows, STEP_BYTES_MAX, STEP_ROWS_MAX};
+use super::rows::{IndexedRows, SHORT_STEP_BYTES_MAX, SHORT_STEP_ROWS_MAX};
 use super::state::{PREFIX, Sweep};
 use super::step::Action;
 use super::{BuildState, Step, installed};
@@ -56,7 +56,8 @@ pub fn unfinished(shard: &dyn Reader) -> Result<Vec<Unfinished>, StoreError> {
     Ok(found)
 }
 
-/// Returns the next step for an index, or `None` if it is built and swept.
+/// Returns the next step for an index, or `None` if it is built and swept. A step of a build covers
+/// at most `rows_max` rows.
 ///
 /// # Errors
 /// Any error from reading the shard.
@@ -66,13 +67,14 @@ pub fn next_step(
     table: TableId,
     rule: &IndexRule,
     index: &Index,
+    rows_max: usize,
 ) -> Result<Option<Step>, StoreError> {
     let mut transaction = Transaction::new(shard);
     transaction.begin(now);
     let mut rows = IndexedRows::new(&transaction, table, rule, index)?;
     let action = match BuildState::read(&transaction, index.id)? {
         Some(BuildState { build: Some(from), .. }) => {
-            Action::Build { to: rows.end_of_step(&transaction, &from)?, from }
+            Action::Build { to: rows.end_of_step(&transaction, &from, rows_max)?, from }
         }
         Some(BuildState { sweep: Some(sweep), .. }) => {
             find_surplus(&transaction, &mut rows, index, sweep)?
@@ -97,8 +99,8 @@ fn find_surplus(
     let mut bytes = 0;
     transaction.scan_raw::<StoreError>(&bounds, Direction::Forward, |raw, _| {
         if entries_read >= SWEPT_ENTRIES_MAX
-            || rows_read >= STEP_ROWS_MAX
-            || bytes >= STEP_BYTES_MAX
+            || rows_read >= SHORT_STEP_ROWS_MAX
+            || bytes >= SHORT_STEP_BYTES_MAX
         {
             to = Some(Bytes::copy_from_slice(raw));
             return Ok(ControlFlow::Break(()));

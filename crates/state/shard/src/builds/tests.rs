@@ -102,7 +102,7 @@ impl Replica {
 
     fn plan(&self) -> Option<Command> {
         let work = unfinished(self.shard.as_ref()).expect("reads").pop()?;
-        let step = next_step(self.shard.as_ref(), self.now, TABLE, &work.rule, &work.index);
+        let step = next_step(self.shard.as_ref(), self.now, TABLE, &work.rule, &work.index, 2_048);
         step.expect("plans").map(|step| step.command())
     }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use breccia_ring::slot_of;
 use breccia_store::{Reader, ScanRange, StoreError, TableReader, Transaction, key, row};
 use breccia_types::changes::{Change, Event};
-use breccia_types::table::{RowKind, TableRef};
+use breccia_types::table::RowKind;
 use breccia_types::{RequestError, ShardId, Slot, TableView, Timestamp, instant};
 use bytes::Bytes;
 
@@ -167,7 +167,7 @@ impl PageRequest {
         let Some(feed) = feed else { return Err(self.missing_feed(id, shard)?) };
         // The next leader's clock may be behind this one's, but not behind the applied timestamp.
         let end = Sequence::first_at(read_applied(shard)?.timestamp);
-        let shown = shown_in(shard, TableRef { id: self.table.id, kind: self.table.kind })?;
+        let shown = shown_in(shard, self.table.to_ref())?;
         let (mut page, mut position) =
             (Filling { shown, ..Filling::default() }, self.position.clone());
         let mut unread = None;
@@ -380,7 +380,12 @@ mod tests {
         engine.write(&[(id, batch)], Durability::Buffered).expect("writes");
 
         let request = PageRequest {
-            table: TableView { id: table, kind: RowKind::Plain, retention: Retention::default() },
+            table: TableView {
+                id: table,
+                kind: RowKind::Plain,
+                renames: 0,
+                retention: Retention::default(),
+            },
             feed: rule.id,
             prefix: Bytes::new(),
             slots: 0..=0,

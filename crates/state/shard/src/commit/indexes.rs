@@ -278,7 +278,7 @@ impl Repair {
         {
             return Ok(false);
         }
-        let [table, index] = [of.table, of.index].map(|id| TableRef { id, kind: RowKind::Plain });
+        let [table, index] = [of.table, of.index].map(|id| TableRef::new(id, RowKind::Plain));
         for entry in removed {
             transaction.delete(index, &entry)?;
         }

@@ -23,7 +23,7 @@ use super::pending::{decode_record, put_slot, take_slot};
 use crate::requests::{RequestDigest, digest_of};
 
 /// The table that stores the replies to calls, as expiring rows.
-const CALLS: TableRef = TableRef { id: CALLS_TABLE_ID, kind: RowKind::Plain };
+const CALLS: TableRef = TableRef::new(CALLS_TABLE_ID, RowKind::Plain);
 /// The retention of replies to calls whose ids a node generated. It exceeds the time for which
 /// nodes retry.
 const BRIEFLY: Duration = Duration::from_secs(2 * 60);

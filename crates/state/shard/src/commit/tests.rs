@@ -9,7 +9,7 @@ use breccia_types::{RequestId, ShardId, Timestamp};
 use super::*;
 
 const SHARD: ShardId = ShardId::new(1);
-const TABLE: TableRef = TableRef { id: TableId::new(20), kind: RowKind::Plain };
+const TABLE: TableRef = TableRef::new(TableId::new(20), RowKind::Plain);
 
 fn lane() -> Lane {
     Lane::of(Slot::new(300).expect("a slot"))

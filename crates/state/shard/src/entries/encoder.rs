@@ -97,7 +97,7 @@ impl Encoder {
     pub fn entry_of_stored(
         &mut self,
         row_key: &[u8],
-        stored: &Bytes,
+        stored: &[u8],
         now: Timestamp,
     ) -> Result<Option<StoredEntry>, StoreError> {
         let head = row::decode_head(stored)?;
@@ -111,7 +111,7 @@ impl Encoder {
         } else if !bitmap::is_head(stored) {
             if self.level >= Level::SAFE_DEFAULTS {
                 self.put_values(NO_FIELDS);
-            } else if let Some(collection) = row::decode(stored.clone(), now)? {
+            } else if let Some(collection) = row::decode(Bytes::copy_from_slice(stored), now)? {
                 self.put_values(&collection.value);
             }
         }
@@ -150,6 +150,12 @@ impl Encoder {
 impl StoredEntry {
     /// Writes the entry.
     pub fn put(self, transaction: &mut Transaction<'_>) {
-        transaction.put_raw(self.raw, row::encode(&[], self.expires_at));
+        let (raw, stored) = self.into_raw();
+        transaction.put_raw(raw, stored);
+    }
+
+    /// Returns the raw key and the stored value.
+    pub(crate) fn into_raw(self) -> (Vec<u8>, Vec<u8>) {
+        (self.raw, row::encode(&[], self.expires_at))
     }
 }

@@ -12,7 +12,7 @@ use breccia_types::kv::Direction;
 use breccia_types::{Level, TableId};
 use bytes::Bytes;
 
-use super::{Encoder, bounds_of_index};
+use super::{Encoder, StoredEntry, bounds_of_index};
 use crate::builds;
 use crate::rules::IndexRule;
 
@@ -80,6 +80,36 @@ impl Maintainer {
         Ok(())
     }
 
+    /// Writes the raw keys and stored values of distinct rows that do not exist in a plain table,
+    /// together with their entries.
+    pub(crate) fn insert(
+        &mut self,
+        transaction: &mut Transaction<'_>,
+        table: TableId,
+        rows: Vec<(Vec<u8>, Vec<u8>)>,
+    ) -> Result<(), StoreError> {
+        let mut written = Vec::new();
+        for encoder in self.encoders_of(table) {
+            for (raw, stored) in &rows {
+                let row_key = key::key_of_row(raw).unwrap_or_default();
+                let entry = encoder.entry_of_stored(row_key, stored, transaction.timestamp())?;
+                written.extend(entry.map(StoredEntry::into_raw));
+            }
+        }
+        written.sort_unstable();
+        written.extend(rows);
+        transaction.capture_previous(None);
+        transaction.put_distinct(written);
+        transaction.capture_previous(self.tables.captured.clone());
+        Ok(())
+    }
+
+    fn encoders_of(&mut self, id: TableId) -> &mut [Encoder] {
+        let Some(rule) = self.tables.rules.get(&id) else { return &mut [] };
+        let encoder = |index| Encoder::new(rule.table(id), rule.partition, index, self.level);
+        self.encoders.entry(id).or_insert_with(|| rule.indexes.iter().map(encoder).collect())
+    }
+
     /// Deletes all entries of a table that was emptied. The entries of a smaller range are scattered
     /// and may be many, so they remain until the index is swept.
     fn on_range_deleted(
@@ -121,14 +151,9 @@ impl Maintainer {
         rewrites_all: bool,
     ) -> Result<(), StoreError> {
         let Some(id) = rows.first().and_then(|row| key::table_of(&row.raw)) else { return Ok(()) };
-        let Some(rule) = self.tables.rules.get(&id) else { return Ok(()) };
-        let encoders = self.encoders.entry(id).or_insert_with(|| {
-            rule.indexes
-                .iter()
-                .map(|it| Encoder::new(rule.table(id), rule.partition, it, self.level))
-                .collect()
-        });
-        if rule.is_versioned {
+        let is_versioned = self.tables.rules.get(&id).is_some_and(|rule| rule.is_versioned);
+        let encoders = self.encoders_of(id);
+        if is_versioned {
             for versions in rows.chunk_by(|a, b| without_version(a) == without_version(b)) {
                 let shared = versions.first().and_then(without_version);
                 let Some(row_key) = shared.and_then(key::key_of_versions) else { continue };

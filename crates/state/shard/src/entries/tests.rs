@@ -97,7 +97,7 @@ fn the_bytes_of_an_entry_are_stable() {
         ("integer", "-2.0", b"\x02\x7f\xff\xff\xff\xff\xff\xff\xfe"),
         ("integer", "1.5", b""),
     ];
-    let table = TableRef { id: TableId::new(16), kind: RowKind::Plain };
+    let table = TableRef::new(TableId::new(16), RowKind::Plain);
     let expiry = Timestamp::from_micros(9);
     for (column_type, json, encoded) in cases {
         let column_type = column_type.parse().expect("a type");
@@ -111,7 +111,7 @@ fn the_bytes_of_an_entry_are_stable() {
         let partition = Partition::Slot(Slot::from_crc(0x0304));
         let mut encoder = Encoder::new(table, partition, &index, breccia_types::Level::KNOWN);
         let value = format!(r#"{{"a":{json}}}"#);
-        let stored = row::encode(value.as_bytes(), Some(expiry)).into();
+        let stored = row::encode(value.as_bytes(), Some(expiry));
         let raw = [&b"\0\0\0\x06\0\0\0\xff"[..], encoded, b"\0k\0\x01\x03\x04"].concat();
         let row = breccia_store::RowRef { key: b"k", value: value.as_bytes(), version: None };
         assert!(encoder.matches(&raw, row), "{json}");

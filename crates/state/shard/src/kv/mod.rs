@@ -9,7 +9,6 @@ use breccia_types::{ServiceId, Timestamp};
 use bytes::Bytes;
 
 use crate::commit::CommitCounts;
-use crate::machine::put_dropped;
 use crate::service::{DroppedTables, ReadError, Service, ServiceContext, WriteError};
 use crate::transactions::{Claim, claims_of_write};
 use crate::typed::{Enforcer, rejection};
@@ -50,7 +49,7 @@ impl Service for KvService {
     ) -> Result<Bytes, WriteError> {
         let mut command = codec::decode_write(command)?;
         if let Err(violation) = typed.admit_write(&mut command)
-            && !tables_of(&command).any(|table| context.dropped.contains(table.id))
+            && !tables_of(&command).any(|table| context.dropped.rejects(table))
         {
             return Err(rejection(&violation));
         }
@@ -109,7 +108,7 @@ pub fn apply(
     let is_rejected = |table: TableRef| match command {
         // A retired table still has its rows.
         KvWrite::DropTable { .. } => dropped.is_gone(table.id),
-        _ => dropped.contains(table.id),
+        _ => dropped.rejects(table),
     };
     if tables_of(command).any(is_rejected) {
         return Ok(KvReply::TableDropped);
@@ -118,8 +117,7 @@ pub fn apply(
         KvWrite::Batch(commands) => apply_batch(transaction, commands),
         KvWrite::DropTable { table } => {
             transaction.delete_range(*table, &[], None)?;
-            put_dropped(transaction, table.id);
-            dropped.insert(table.id);
+            dropped.drop_table(transaction, table.id);
             Ok(done(transaction.timestamp()))
         }
         command => apply_one(transaction, command),

@@ -9,7 +9,6 @@ use breccia_store::{Reader, ScanRange, StoreError, TableReader};
 use breccia_types::kv::{Direction, History, Page, RowVersion, Scan, Scanned, page_rows};
 use breccia_types::limits::PAGE_BYTES_MAX;
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
-use breccia_types::table::TableRef;
 use breccia_types::{Partition, Slot, Timestamp};
 use bytes::Bytes;
 
@@ -26,7 +25,7 @@ const PICK_ROWS: usize = 32;
 /// Any error from reading the shard, a violation for a damaged row, or
 /// `schema-changed` while a migration of the table commits.
 pub fn read(shard: &dyn Reader, now: Timestamp, read: &KvRead) -> Result<KvReadReply, ReadError> {
-    let table = TableRef { id: read.table.id, kind: read.table.kind };
+    let table = read.table.to_ref();
     let shown = if read.is_stored { None } else { decided_in(shard, table)? };
     match shown {
         Some(shown) => shown::read(shard, now, read, &shown),
@@ -194,6 +193,7 @@ mod tests {
     const VIEW: TableView = TableView {
         id: REDIS_TABLE_ID,
         kind: RowKind::Plain,
+        renames: 0,
         retention: Retention { keep_versions: None, keep_for: None },
     };
 

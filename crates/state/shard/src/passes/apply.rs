@@ -1,6 +1,7 @@
 //! Evaluates a page against the current rows of a shard.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use breccia_schema::limits::PROGRAM_COST_MAX;
 use breccia_schema::{Assignment, Error, Program, take_values, violation};
@@ -10,7 +11,6 @@ use breccia_types::{Timestamp, Violation};
 use bytes::Bytes;
 
 use super::page::Computed;
-use super::walk::{Visited, walk};
 use super::{
     BulkEdit, DEFINITIONS, Definition, PAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, PassEnd, PassKind,
     Position, Progress, VIOLATIONS_MAX, Work,
@@ -18,6 +18,7 @@ use super::{
 use crate::schema_rules;
 use crate::service::DroppedTables;
 use crate::typed::RowCodec;
+use crate::walk::{Visited, walk};
 
 /// The longest key or message in a failure, which the catalog stores.
 pub const REPORTED_CHARS_MAX: usize = 300;
@@ -76,6 +77,8 @@ pub(super) fn apply(
     {
         progress.end = Some(PassEnd::Interrupted);
     } else {
+        let is_check = definition.work == Work::Check;
+        let schema = schema.map(|it| if is_check { Arc::new(it.validated_only()) } else { it });
         let codec = schema.map(RowCodec::new);
         let mut evaluation = Evaluation::new(page, &definition, codec, transaction.timestamp());
         let to = page.to.as_deref();

@@ -6,13 +6,13 @@ use breccia_store::{Reader, StoreError, Transaction};
 use breccia_types::TableId;
 use bytes::Bytes;
 
-use super::walk::walk;
 use super::{Definition, Page, Position, Work};
 use crate::applied::read_applied;
 use crate::schema_rules;
 use crate::transactions::pending_puts;
 use crate::typed::{Checked, RowCodec};
 use crate::unique::{Claim, EntryId, UniqueTable};
+use crate::walk::walk;
 
 /// The unique values of a page's rows.
 #[derive(Debug)]

@@ -19,7 +19,6 @@ mod plan;
 mod progress;
 #[cfg(test)]
 mod tests;
-mod walk;
 
 use std::collections::BTreeMap;
 

@@ -11,10 +11,10 @@ use breccia_types::wire::Writer;
 use bytes::Bytes;
 
 use super::page::Computed;
-use super::walk::walk;
 use super::{BulkEdit, Definition, PAGE_BYTES_MAX, Page, PhaseId, Position, Work};
 use crate::schema_rules;
 use crate::typed::RowCodec;
+use crate::walk::walk;
 
 /// Returns the new values of a row's assigned columns, or `None` if the row is not selected.
 type Compute<'c> = dyn FnMut(PassRow<'_>) -> Result<Option<Vec<Value>>, Error> + 'c;

@@ -70,7 +70,7 @@ impl Replica {
         let mut replica = Self {
             shard: engine.open_shard(SHARD).expect("opens"),
             engine,
-            table: Table { id: TableId::new(16), name: "t".into(), options },
+            table: Table::new(TableId::new(16), "t".into(), options),
             schema: Schema::new(columns, Vec::new(), Key::Opaque).expect("is valid"),
             rules: TableRules::default(),
             now: Timestamp::from_micros(1),
@@ -98,6 +98,7 @@ impl Replica {
     fn install(&mut self) {
         self.rules.revision += 1;
         let rule = SchemaRule {
+            renames: 0,
             name: "t".into(),
             partition: self.table.options.partition,
             is_versioned: self.table.options.kind == TableKind::Versioned,

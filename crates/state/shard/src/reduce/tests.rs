@@ -18,6 +18,7 @@ const TABLE: TableId = TableId::new(16);
 const VIEW: TableView = TableView {
     id: TABLE,
     kind: RowKind::Plain,
+    renames: 0,
     retention: Retention { keep_versions: None, keep_for: None },
 };
 

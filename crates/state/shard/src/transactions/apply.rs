@@ -127,7 +127,7 @@ impl Applier<'_, '_> {
         own: Option<SpillId>,
     ) -> Result<Option<Reply>, StoreError> {
         let mut tables = steps.iter().filter_map(|placed| placed.step.table());
-        if let Some(table) = tables.find(|table| self.dropped.contains(table.id)) {
+        if let Some(table) = tables.find(|table| self.dropped.rejects(*table)) {
             return Ok(Some(Reply::TableDropped { table: table.id }));
         }
         let mut claims = steps.iter().filter_map(PlacedStep::claim);

@@ -1,7 +1,6 @@
 //! Turns the edits of a command into plain writes, and checks all its writes against their schemas.
 //! Nothing is stored here, so a failure leaves neither rows nor locks behind.
 
-mod sorted;
 mod unique;
 
 use std::collections::HashMap;
@@ -16,7 +15,6 @@ use breccia_types::transaction::Step;
 use breccia_types::{TableId, Violation};
 use bytes::Bytes;
 
-use self::sorted::SortedEdits;
 use self::unique::Values;
 use super::{PlacedStep, Reply};
 use crate::edits::{Editor, Effect, LastAction, check_returned, has_guarded_value};
@@ -47,10 +45,7 @@ pub(super) fn evaluate_over(
 ) -> Result<Result<Vec<Changed>, Reply>, StoreError> {
     let commands = steps.len();
     let mut evaluation = Evaluation { edited, ..Evaluation::default() };
-    if let Some(sorted) = SortedEdits::of(steps) {
-        evaluation.rows_are_distinct = true;
-        evaluation.rows_are_absent = sorted.are_absent(transaction);
-    }
+    evaluation.rows_are_distinct = commands == 1;
     for placed in steps {
         let index = placed.index;
         let reply = match evaluation.step(transaction, typed, placed) {
@@ -81,8 +76,8 @@ impl Rows {
 
 #[derive(Default)]
 struct Evaluation {
+    /// Whether no step can see the row of another.
     rows_are_distinct: bool,
-    rows_are_absent: bool,
     last_action: LastAction,
     editor: Editor,
     /// The rows as earlier edits have left them.
@@ -153,7 +148,6 @@ impl Evaluation {
         let id = RowId { table: table.id, key: edit.key.clone() };
         let stored = match self.edited.get(&id) {
             Some(edited) => edited.clone(),
-            None if self.rows_are_absent => None,
             None => transaction.get(table, &edit.key).map_err(Stop::Store)?,
         };
         let expiry = expiry_of(edit, stored.as_ref());

@@ -31,9 +31,9 @@ use crate::split::Child;
 use crate::{Service, Services, ShardMachine, upgrade};
 
 const SHARD: ShardId = ShardId::new(1);
-const PLAIN: TableRef = TableRef { id: TableId::new(16), kind: RowKind::Plain };
-const VERSIONED: TableRef = TableRef { id: TableId::new(17), kind: RowKind::Versioned };
-const SUMS: TableRef = TableRef { id: TableId::new(18), kind: RowKind::Monoid };
+const PLAIN: TableRef = TableRef::new(TableId::new(16), RowKind::Plain);
+const VERSIONED: TableRef = TableRef::new(TableId::new(17), RowKind::Versioned);
+const SUMS: TableRef = TableRef::new(TableId::new(18), RowKind::Monoid);
 const ID: Option<RequestId> = Some(RequestId::new([1; 16]));
 
 struct Replica {

@@ -122,7 +122,7 @@ impl<'r> Members<'r> {
         Ok(Self { schema, text, buffers, highest_id: names.highest_id, has_old_name })
     }
 
-    /// Fails if a packed row is damaged, or has a column that the schema has never had.
+    /// Fails if a packed row is damaged. A column that a recovery has lost counts as dropped.
     pub(super) fn unpack(
         schema: &'r Schema,
         row: &'r [u8],
@@ -131,10 +131,6 @@ impl<'r> Members<'r> {
         let row = PackedRow::parse(row).map_err(damaged)?;
         let text = std::str::from_utf8(row.values()).map_err(|_| damaged(Malformed))?;
         let highest_id = row.highest_id();
-        if highest_id > schema.last_column_id {
-            let message = "the row has more columns than its table";
-            return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
-        }
         buffers.values.clear();
         buffers.spans.clear();
         for column in &schema.columns {

@@ -21,7 +21,7 @@ use crate::schema_rules::SchemaRule;
 use crate::{Service, Services, ShardMachine, upgrade};
 
 const SHARD: ShardId = ShardId::new(1);
-const TABLE: TableRef = TableRef { id: TableId::new(16), kind: RowKind::Plain };
+const TABLE: TableRef = TableRef::new(TableId::new(16), RowKind::Plain);
 
 fn column(id: u16, name: &str, ty: Type) -> Column {
     Column::new(ColumnId(id), name, ty, Modifier::NONE)
@@ -40,7 +40,8 @@ fn stock() -> Schema {
         column(3, "note", Type::TEXT),
     ];
     let program = on_n(">=", Program::Constant(Value::Int(0)));
-    let checks = vec![Check { name: "enough".into(), sql: "n >= 0".into(), program }];
+    let checks =
+        vec![Check { name: "enough".into(), sql: "n >= 0".into(), program, is_not_valid: false }];
     Schema::new(columns, checks, Key::Columns { name: "pk".into(), columns: vec![ColumnId(1)] })
         .unwrap()
 }
@@ -285,6 +286,7 @@ fn apply(engine: &MemoryEngine, commands: Vec<Command>) -> Vec<String> {
 fn install(schema: Schema) -> Command {
     let revision = schema.revision;
     let rule = SchemaRule {
+        renames: 0,
         name: "stock".into(),
         partition: Default::default(),
         is_versioned: false,

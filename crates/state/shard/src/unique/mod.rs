@@ -31,7 +31,7 @@ use crate::schema_rules::SchemaRule;
 
 /// The table of entries.
 pub const ENTRIES: Location = Location {
-    table: TableRef { id: UNIQUE_ENTRIES_TABLE_ID, kind: RowKind::Plain },
+    table: TableRef::new(UNIQUE_ENTRIES_TABLE_ID, RowKind::Plain),
     partition: Partition::WholeKey,
 };
 

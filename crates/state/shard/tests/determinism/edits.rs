@@ -17,7 +17,7 @@ use proptest::sample::select;
 
 use super::{COUNTS, PLAIN, name};
 
-const TYPED: TableRef = TableRef { id: TableId::new(40), kind: RowKind::Plain };
+const TYPED: TableRef = TableRef::new(TableId::new(40), RowKind::Plain);
 
 /// Returns rules whose schema has the revision 1 or 2. Other rules make the table untyped.
 pub(super) fn rules(revision: u64) -> Command {
@@ -25,7 +25,7 @@ pub(super) fn rules(revision: u64) -> Command {
     let schema = Schema::new(columns, Vec::new(), Key::Opaque).expect("is valid");
     let schema = Arc::new(Schema { revision: 1 + revision % 2, ..schema });
     let partition = Partition::WholeKey;
-    let rule = SchemaRule { name: "t".into(), partition, is_versioned: false, schema };
+    let rule = SchemaRule { name: "t".into(), partition, is_versioned: false, renames: 0, schema };
     let typed = [(TYPED.id, revision)].into();
     let schemas = [(TYPED.id, rule)].into();
     TableRules { revision, typed, schemas, ..TableRules::default() }.command()

@@ -26,9 +26,9 @@ use super::{
     Bed, PLAIN, SHARD, VERSIONED, cases, command, instant, name, portions, services, value,
 };
 
-const REDIS: TableRef = TableRef { id: REDIS_TABLE_ID, kind: RowKind::Plain };
+const REDIS: TableRef = TableRef::new(REDIS_TABLE_ID, RowKind::Plain);
 /// A versioned table with a time to live.
-const AGING: TableRef = TableRef { id: TableId::new(24), kind: RowKind::Versioned };
+const AGING: TableRef = TableRef::new(TableId::new(24), RowKind::Versioned);
 
 /// Raw keys with their stored values.
 type Entries = BTreeSet<(Vec<u8>, Bytes)>;
@@ -106,7 +106,12 @@ fn expected_entries(bed: &Bed, now: Timestamp) -> Entries {
     let shard = bed.engine().open_shard(SHARD).expect("a shard");
     let mut entries = Entries::new();
     for (id, rule) in rules() {
-        let view = TableView { id, kind: rule.table(id).kind, retention: Retention::default() };
+        let view = TableView {
+            id,
+            kind: rule.table(id).kind,
+            renames: 0,
+            retention: Retention::default(),
+        };
         for found in TableReader::new(shard.as_ref(), view, now).rows(&ScanRange::default()) {
             let found = found.expect("reads");
             for index in &rule.indexes {

@@ -9,7 +9,7 @@ use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::table::{RowKind, TableRef};
 use bytes::Bytes;
 
-const JOURNALS: TableRef = TableRef { id: TableId::new(20), kind: RowKind::Plain };
+const JOURNALS: TableRef = TableRef::new(TableId::new(20), RowKind::Plain);
 
 /// The entries of a journal, each of which concerns one call.
 pub(crate) const SENT: u8 = b's';

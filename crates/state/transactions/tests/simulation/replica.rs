@@ -130,10 +130,8 @@ impl Replica {
 
     /// Derives a child from this sealed shard.
     pub(crate) fn child(&self, id: ShardId, child: &Child) -> Self {
-        let rules = SlotRules::of(&Table::ALL.map(|table| breccia_types::Table {
-            id: table.id(),
-            name: String::new(),
-            options: TableOptions::default(),
+        let rules = SlotRules::of(&Table::ALL.map(|table| {
+            breccia_types::Table::new(table.id(), String::new(), TableOptions::default())
         }));
         let mut rows = self.raw_rows();
         rows.retain(|raw, _| rules.slot_of(raw).is_none_or(|it| child.slots.contains(&it.get())));

@@ -76,7 +76,7 @@ impl Table {
 
     pub(crate) const fn to_ref(self) -> TableRef {
         let has_sums = matches!(self, Self::Totals | Self::Counts);
-        TableRef { id: self.id(), kind: if has_sums { RowKind::Monoid } else { RowKind::Plain } }
+        TableRef::new(self.id(), if has_sums { RowKind::Monoid } else { RowKind::Plain })
     }
 
     pub(crate) const fn row(self, key: usize) -> Row {

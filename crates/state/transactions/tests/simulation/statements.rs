@@ -23,7 +23,13 @@ use crate::{SEEDS, setting};
 pub(crate) fn schema_rule() -> SchemaRule {
     let columns = vec![Column::new(ColumnId(1), "n", Type::INT8, Modifier::NONE)];
     let schema = Arc::new(Schema::new(columns, Vec::new(), Key::Opaque).unwrap());
-    SchemaRule { name: "stock".into(), partition: Partition::WholeKey, is_versioned: false, schema }
+    SchemaRule {
+        name: "stock".into(),
+        partition: Partition::WholeKey,
+        is_versioned: false,
+        renames: 0,
+        schema,
+    }
 }
 
 pub(crate) fn edit_of(Operation { row, action }: Operation) -> Edit {

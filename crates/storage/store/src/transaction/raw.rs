@@ -15,6 +15,7 @@ use crate::batch::{BatchMark, Captured, Pending, Sweep};
 use crate::engine::Bounds;
 use crate::error::StoreError;
 use crate::marks::RowMarks;
+use crate::{key, row};
 
 /// A state of a transaction to which it can be rolled back.
 #[derive(Debug, Clone, Copy)]
@@ -63,12 +64,39 @@ impl Transaction<'_> {
         self.batch.put(raw, stored);
     }
 
+    /// Sets the stored values of distinct raw keys, which is fastest if they are sorted.
+    pub fn put_distinct(&mut self, rows: Vec<(Vec<u8>, Vec<u8>)>) {
+        self.bytes_written += rows.iter().map(|(raw, it)| raw.len() + it.len()).sum::<usize>();
+        self.batch.put_distinct(rows);
+    }
+
     /// Sets the stored values of distinct raw keys, as the next part of a [`Sweep`].
     pub fn sweep_raw(&mut self, rows: Vec<(Vec<u8>, Vec<u8>)>, is_last: bool) {
-        let bytes = rows.iter().map(|(raw, stored)| raw.len() + stored.len()).sum();
-        self.bytes_written += bytes;
-        self.batch.note_sweep(Sweep { bytes, is_last });
-        self.batch.put_distinct(rows);
+        let before = self.bytes_written;
+        self.put_distinct(rows);
+        self.batch.note_sweep(Sweep { bytes: self.bytes_written - before, is_last });
+    }
+
+    /// Returns the position of the first of these keys that has a row in a plain table.
+    ///
+    /// # Errors
+    /// Any error from reading the shard.
+    pub fn first_existing<'k>(
+        &self,
+        table: TableId,
+        keys: impl Iterator<Item = &'k [u8]>,
+    ) -> Result<Option<usize>, StoreError> {
+        let raws = Vec::from_iter(keys.map(|key| key::row(table, key)));
+        for (position, (raw, stored)) in raws.iter().zip(self.shard.multi_get(&raws)?).enumerate() {
+            let found = match self.batch.pending(raw) {
+                None => stored,
+                pending => self.get_with_pending(raw, pending)?,
+            };
+            if found.map(|it| row::decode(it, self.timestamp)).transpose()?.flatten().is_some() {
+                return Ok(Some(position));
+            }
+        }
+        Ok(None)
     }
 
     /// Deletes a raw key. `bytes` is the size of its value, or 0 if that is unknown.

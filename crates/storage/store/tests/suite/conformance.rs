@@ -70,7 +70,7 @@ const fn at(micros: i64) -> Timestamp {
 
 fn table(id: u32, kind: TableKind) -> Table {
     let options = TableOptions { kind, ..TableOptions::default() };
-    Table { id: TableId::new(id), name: format!("t{id}"), options }
+    Table::new(TableId::new(id), format!("t{id}"), options)
 }
 
 fn plain() -> Table {

@@ -65,12 +65,12 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 fn plain() -> Table {
-    Table { id: TableId::new(20), name: "plain".into(), options: TableOptions::default() }
+    Table::new(TableId::new(20), "plain".into(), TableOptions::default())
 }
 
 fn versioned(retention: Retention) -> Table {
     let options = TableOptions { kind: TableKind::Versioned, retention, ..TableOptions::default() };
-    Table { id: TableId::new(21), name: "versioned".into(), options }
+    Table::new(TableId::new(21), "versioned".into(), options)
 }
 
 /// What the rows should be, kept as plainly as possible.

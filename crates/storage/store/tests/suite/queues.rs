@@ -20,6 +20,7 @@ use crate::entries::steps;
 const TABLE: TableView = TableView {
     id: TableId::new(20),
     kind: RowKind::Plain,
+    renames: 0,
     retention: Retention { keep_versions: None, keep_for: None },
 };
 

@@ -18,7 +18,7 @@ const KEYS: u8 = 120;
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 fn table(id: u32, kind: RowKind) -> TableView {
-    TableView { id: TableId::new(id), kind, retention: Retention::default() }
+    TableView { id: TableId::new(id), kind, renames: 0, retention: Retention::default() }
 }
 
 /// Compares a scan by segments with a plain one. How many rows were found kept, and how many were read.

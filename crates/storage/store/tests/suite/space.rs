@@ -233,7 +233,7 @@ fn long_rows() -> impl Iterator<Item = u32> {
 
 /// Deletes a row as a replica does.
 fn apply_delete(bed: &Bed, row: u32) {
-    let table = TableRef { id: TableId::new(20), kind: RowKind::Plain };
+    let table = TableRef::new(TableId::new(20), RowKind::Plain);
     let shard = bed.shard(SHARD);
     let mut transaction = Transaction::new(shard.as_ref());
     assert!(transaction.delete(table, key(row).as_bytes()).expect("reads"));

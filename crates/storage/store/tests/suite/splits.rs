@@ -19,14 +19,12 @@ const UPPER: RangeInclusive<u16> = 5_000..=16_383;
 const THIRD: ShardId = ShardId::new(5);
 
 fn tables() -> [Table; 3] {
-    let table = |id, kind: &str, partition| Table {
-        id: TableId::new(id),
-        name: kind.to_owned(),
-        options: TableOptions {
-            kind: kind.parse().expect("a kind"),
-            partition,
-            ..Default::default()
-        },
+    let table = |id, kind: &str, partition| {
+        Table::new(
+            TableId::new(id),
+            kind.to_owned(),
+            TableOptions { kind: kind.parse().expect("a kind"), partition, ..Default::default() },
+        )
     };
     [
         table(20, "plain", Partition::HashTag),

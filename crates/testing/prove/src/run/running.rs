@@ -212,7 +212,7 @@ impl<'a> Running<'a> {
             self.trouble(format!("transactions after {fault}: {error:#}"));
         }
         if let Some(statements) = &self.statements
-            && let Err(error) = statements.check_after(fault).await
+            && let Err(error) = statements.check_after(fault, cluster).await
         {
             self.trouble(format!("statements after {fault}: {error:#}"));
         }

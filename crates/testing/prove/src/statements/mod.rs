@@ -11,6 +11,7 @@ mod migrations;
 mod postgres;
 mod session;
 mod shared;
+mod swaps;
 mod transfers;
 mod unique;
 mod unique_model;
@@ -30,6 +31,7 @@ use self::large::Large;
 use self::lists::{COMMITS_MIN, LEVELS, Level};
 use self::migrations::Migrations;
 use self::shared::{Check, Shared};
+use self::swaps::Swaps;
 use self::transfers::Transfers;
 use self::writers::WRITERS;
 use crate::cluster::Cluster;
@@ -49,6 +51,7 @@ pub(crate) struct Statements {
     jobs: Arc<Jobs>,
     large: Arc<Large>,
     migrations: Arc<Migrations>,
+    swaps: Arc<Swaps>,
     running: JoinSet<()>,
 }
 
@@ -63,6 +66,7 @@ impl Statements {
         let jobs = Arc::new(Jobs::create(Arc::clone(&shared)).await?);
         let large = Arc::new(Large::create(Arc::clone(&shared)).await?);
         let migrations = Arc::new(Migrations::create(Arc::clone(&shared)).await?);
+        let swaps = Arc::new(Swaps::create(Arc::clone(&shared)).await?);
         let handles = unique::Handles::create(Arc::clone(&shared)).await?;
         for level in LEVELS {
             level.create_table(&shared).await?;
@@ -71,7 +75,7 @@ impl Statements {
         let mut random = || StdRng::seed_from_u64(seeds.random());
         let running = JoinSet::new();
         let mut started =
-            Self { shared, columns, bulk, transfers, jobs, large, migrations, running };
+            Self { shared, columns, bulk, transfers, jobs, large, migrations, swaps, running };
         for (number, writer) in (0..).zip(WRITERS) {
             started.spawn(writer.run(number, Arc::clone(&started.columns), random()));
         }
@@ -96,6 +100,9 @@ impl Statements {
         started.spawn(Arc::clone(&started.migrations).run(random()));
         started.spawn(Arc::clone(&started.migrations).run_writes(random()));
         started.spawn(Arc::clone(&started.migrations).run_audits(random()));
+        started.spawn(Arc::clone(&started.swaps).run(random()));
+        started.spawn(Arc::clone(&started.swaps).run_writes(random()));
+        started.spawn(Arc::clone(&started.swaps).run_audits(random()));
         Ok(started)
     }
 
@@ -110,7 +117,7 @@ impl Statements {
 
     /// Waits until every client has succeeded again. A fault can cause almost any error, so clients
     /// ignore errors, and this finds the ones that last.
-    pub(crate) async fn check_after(&self, fault: Fault) -> Result<()> {
+    pub(crate) async fn check_after(&self, fault: Fault, cluster: &Cluster) -> Result<()> {
         self.shared.add(FAULTS);
         if fault == Fault::Split {
             // The next fault is meant to disturb the splits that are still running.
@@ -119,6 +126,9 @@ impl Statements {
         let before: Vec<_> = recurring().map(|check| self.shared.count(check)).collect();
         for (check, count) in recurring().zip(before) {
             self.until_above(check, count).await?;
+        }
+        if fault == Fault::Backup {
+            self.swaps.check_restore(cluster).await?;
         }
         Ok(())
     }
@@ -145,6 +155,7 @@ impl Statements {
         self.jobs.audit().await?;
         self.large.audit().await?;
         self.migrations.audit().await?;
+        self.swaps.audit().await?;
         self.bulk.audit_group().await
     }
 
@@ -180,6 +191,7 @@ fn recurring() -> impl Iterator<Item = Check> {
         .chain([jobs::WORKED])
         .chain(large::RECURRING)
         .chain(migrations::RECURRING)
+        .chain(swaps::RECURRING)
         .chain(unique::RECURRING)
         .chain(LEVELS.into_iter().flat_map(Level::recurring))
 }
@@ -195,6 +207,7 @@ fn required() -> impl Iterator<Item = Check> {
         .chain([jobs::WORKED])
         .chain(large::RECURRING)
         .chain(migrations::RECURRING)
+        .chain(swaps::RECURRING)
         .chain(transfers::OCCASIONAL)
         .chain(unique::RECURRING)
         .chain(unique::OCCASIONAL)

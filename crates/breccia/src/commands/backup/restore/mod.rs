@@ -62,7 +62,7 @@ pub(super) struct RestoreArgs {
     /// The number of the backup [default: the newest]
     #[arg(value_name = "N")]
     backup: Option<u64>,
-    /// The table in the backup
+    /// The table. If it has been renamed since the backup, give its present name
     table: String,
     /// Restore the table as it was at this time, such as 2026-12-01T14:02:59Z, or this long ago,
     /// such as 10m
@@ -107,9 +107,9 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
             let target = target::prepare(&server, &plan).await?;
             return Ok((copy_into(&server, table, &plan, &target).await?, plan, backup));
         }
-        let retention = table.feed_retention().filter(|_| {
-            plan.preparation == Preparation::Create && table.description().name == *name
-        });
+        let retention = table
+            .feed_retention()
+            .filter(|_| plan.preparation == Preparation::Create && original == *name);
         let target = replace::stage(&server, name, Some(&plan.options), discard).await?;
         let id = target.description().id;
         let target = staged.insert(target);
@@ -156,6 +156,7 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
     if let Some(at) = args.at {
         moment::back_up_changes(server, &source, at).await?;
     }
+    source.live_table = target::identify(server, &args.table).await?;
     let bar = spinner("opening the backup");
     let mut table = open_table(&source, &args.table, args.at).await?;
     let name = args.name.as_ref().unwrap_or(&args.table);
@@ -184,6 +185,13 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
         plan.notes.extend(moment::note_on_columns(server, &original).await);
     }
     drop(bar);
+    if table.description().name != args.table {
+        eprintln!(
+            "the backup has table {} under its earlier name {}",
+            args.table,
+            table.description().name
+        );
+    }
     if !plan.is_destructive() {
         return Ok((table, plan));
     }

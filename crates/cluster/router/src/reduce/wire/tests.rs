@@ -11,7 +11,8 @@ const FIXTURE: &str = include_str!("../../../testdata/reduce-v1.hex");
 
 fn request() -> Request {
     let retention = Retention { keep_versions: Some(3), keep_for: Some(Duration::from_secs(60)) };
-    let table = TableView { id: TableId::new(300), kind: RowKind::Versioned, retention };
+    let table =
+        TableView { id: TableId::new(300), kind: RowKind::Versioned, renames: 0, retention };
     let keys = KeyRange { prefix: "p".into(), from: Some("pa".into()), to: None };
     let request = Bytes::from_static(b"question");
     let shards = |raw: &[u32]| raw.iter().copied().map(ShardId::new).collect::<Vec<_>>();

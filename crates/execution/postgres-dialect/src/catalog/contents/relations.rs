@@ -109,6 +109,7 @@ pub(super) fn constraints(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut 
             }
             ConstraintKind::NotNull => rows.set("contype", "n"),
             ConstraintKind::Check(check) => {
+                rows.set("convalidated", !check.is_not_valid);
                 rows.set("contype", "c").set("conbin", check.sql.as_str())
             }
         };

@@ -5,7 +5,8 @@ use breccia_schema::{Alteration, Check, Column, ColumnId, Identity, IdentityKind
 
 use super::Draft;
 use crate::analyze::stored;
-use crate::ddl::expressions::{fill, stored_default, stored_text};
+use crate::ddl::Computed;
+use crate::ddl::expressions::{json_of, stored_default, stored_text};
 use crate::ddl::identities::check_start;
 use crate::syntax::ast::Node;
 use crate::syntax::ddl::expression;
@@ -22,26 +23,30 @@ impl Draft<'_, '_> {
         let mut column = Column::new(id, &syntax.name, Type::UNKNOWN, Modifier::NONE);
         stored::set_type(&mut column, &syntax.ty, &scope)?;
         let mut json = None;
+        let mut varies = false;
         match syntax.filler {
             None => {}
             Some(Filler::Default(ref node)) => {
                 let expr = stored::default(node, &column, &scope)?;
                 column.default = stored_default(&expr, &column)?;
-                if self.before.is_some() && column.default.is_some() {
-                    json = Some(fill(&expr, &column, &scope)?);
+                varies = expr.is_volatile();
+                if self.before.is_some() && column.default.is_some() && !varies {
+                    json = Some(json_of(&expr, &column, &scope)?);
                 }
-            }
-            Some(Filler::Identity(_)) if self.before.is_some() => {
-                return Err(Error::unsupported("adding a serial or identity column"));
             }
             Some(Filler::Identity(identity)) => {
                 check_start(column.ty, identity.start)?;
                 column.identity = Some(identity);
+                column.is_not_null = true;
+                varies = true;
             }
         }
         self.schema.last_column_id = id;
         self.schema.columns.push(column.clone());
-        self.alterations.push(Alteration::AddColumn { column, fill: json });
+        self.alterations.push(Alteration::AddColumn { column: column.clone(), fill: json });
+        if varies && self.before.is_some() {
+            self.compute(&column, Computed::Default);
+        }
         Ok(())
     }
 

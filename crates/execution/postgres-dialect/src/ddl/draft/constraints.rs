@@ -44,7 +44,11 @@ impl Draft<'_, '_> {
     fn add_constraint(&mut self, name: Option<&str>, rule: &Rule) -> Result<()> {
         match rule {
             Rule::Unique(columns) => self.add_unique(name, columns),
-            Rule::Check(condition) => self.add_check(name, condition),
+            Rule::UniqueIndex(index) => self.adopt_index(name.unwrap_or(index), index),
+            // A new table has no rows that could violate the check.
+            Rule::Check { condition, is_not_valid } => {
+                self.add_check(name, condition, *is_not_valid && self.before.is_some())
+            }
             Rule::PrimaryKey(columns) => self.add_primary_key(name, columns),
             Rule::NotNull(column)
                 if name.is_some_and(|it| it != not_null_name(self.table, column)) =>
@@ -55,7 +59,12 @@ impl Draft<'_, '_> {
         }
     }
 
-    pub(super) fn add_check(&mut self, name: Option<&str>, condition: &Node) -> Result<()> {
+    pub(super) fn add_check(
+        &mut self,
+        name: Option<&str>,
+        condition: &Node,
+        is_not_valid: bool,
+    ) -> Result<()> {
         if self.schema.checks.len() >= CHECKS_MAX {
             let message = format!("a table can have at most {CHECKS_MAX} check constraints");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
@@ -73,7 +82,8 @@ impl Draft<'_, '_> {
             let column = only.map_or("", |column| column.name.as_str());
             unused_name(self.table, column, "check", &|name| self.has_constraint(name))
         };
-        let check = Check { name, sql: stored_text(&expr, &self.schema.columns)?, program };
+        let sql = stored_text(&expr, &self.schema.columns)?;
+        let check = Check { name, sql, program, is_not_valid };
         self.schema.checks.push(check.clone());
         self.alterations.push(Alteration::AddCheck(check));
         Ok(())
@@ -115,6 +125,45 @@ impl Draft<'_, '_> {
         self.schema.add_unique(name.clone(), ids, true);
         let columns = columns.to_vec();
         self.alterations.push(Alteration::AddUnique { name, columns, is_constraint: true });
+        Ok(())
+    }
+
+    fn adopt_index(&mut self, name: &str, index: &str) -> Result<()> {
+        let Some(unique) = self.schema.uniques.iter().position(|unique| unique.name == index)
+        else {
+            return Err(if self.planner.has_relation(index) {
+                let message = format!("\"{index}\" is not a unique index of \"{}\"", self.table);
+                Error::new(SqlState::WRONG_OBJECT_TYPE, message)
+            } else {
+                Error::new(SqlState::UNDEFINED_OBJECT, format!("index \"{index}\" does not exist"))
+            });
+        };
+        if self.has_unique(index) {
+            let message = format!("index \"{index}\" already belongs to a constraint");
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        if name != index {
+            self.check_key_name(name)?;
+        }
+        if let Some(unique) = self.schema.uniques.get_mut(unique) {
+            name.clone_into(&mut unique.name);
+            unique.is_constraint = true;
+        }
+        self.alterations.push(Alteration::AdoptUnique { index: index.into(), name: name.into() });
+        Ok(())
+    }
+
+    pub(super) fn validate_constraint(&mut self, name: &str) -> Result<()> {
+        if let Some(check) = self.schema.checks.iter_mut().find(|check| check.name == name) {
+            if std::mem::take(&mut check.is_not_valid) {
+                self.alterations.push(Alteration::ValidateCheck { name: name.to_owned() });
+            }
+        } else if !self.has_constraint(name) {
+            return Err(self.missing(SqlState::UNDEFINED_OBJECT, "constraint", name));
+        } else if self.not_null_column(name).is_none() {
+            let message = format!("constraint \"{name}\" is not a check constraint");
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
         Ok(())
     }
 

@@ -6,7 +6,8 @@ use breccia_schema::{Alteration, Identity, IdentityKind};
 use super::Draft;
 use crate::catalog::{Relation, relation_named};
 use crate::ddl::identities::{can_become_identity, check_start};
-use crate::ddl::names::object_name;
+use crate::ddl::names::duplicate_relation;
+use crate::ddl::renames::sequence_name;
 use crate::syntax::ast::Name;
 use crate::syntax::ddl::tree::Clause;
 
@@ -57,13 +58,15 @@ impl Draft<'_, '_> {
         if self.before.and_then(|it| it.column(name)).is_some_and(|it| it.identity.is_some()) {
             return Err(Error::unsupported("replacing an identity within one statement"));
         }
+        self.set_identity(name, Some(identity))?;
         if let Some(sequence) = sequence {
             self.planner.check_placement(sequence)?;
-            if sequence.last != object_name(self.table, name, "seq") {
-                return Err(Error::unsupported("a SEQUENCE NAME other than the default"));
+            if self.planner.has_relation(&sequence.last) {
+                return Err(duplicate_relation(&sequence.last));
             }
+            self.alterations.push(sequence_name(self.table, name, sequence.last.clone()));
         }
-        self.set_identity(name, Some(identity))
+        Ok(())
     }
 
     /// Accepts `set default nextval(…)` if the column already has that default.

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 
 use breccia_postgres_values::{Error, Modifier, Result, Scalar, SqlState, Type, quote_identifier};
-use breccia_schema::{Alteration, Column, IdentityKind};
+use breccia_schema::{Alteration, Column, IdentityKind, Schema};
 
 use super::Draft;
 use crate::analyze::stored;
+use crate::ddl::Computed;
 use crate::syntax::ast::{Node, TypeName};
 use crate::syntax::ddl::expression;
 use crate::syntax::ddl::tree::Clause;
-use crate::tree::ExprKind;
+use crate::tree::{Expr, ExprKind};
 
 impl Draft<'_, '_> {
     pub(super) fn retype_columns(&mut self, clauses: &[Clause]) -> Result<()> {
@@ -30,7 +31,8 @@ impl Draft<'_, '_> {
         }
         // A check may compare two columns that both change.
         for check in checks {
-            let added = self.add_check(Some(&check.name), &expression(&check.sql)?);
+            let added =
+                self.add_check(Some(&check.name), &expression(&check.sql)?, check.is_not_valid);
             added.map_err(|error| in_stored_text(&error, &check.sql))?;
         }
         Ok(())
@@ -41,48 +43,55 @@ impl Draft<'_, '_> {
         let from = column.ty;
         stored::set_type(&mut column, ty, &self.planner.scope)?;
         let Column { ty, modifier, .. } = column;
-        let given = using.map_or(Ok(from), |node| self.plain_cast(node, &column))?;
+        let before =
+            self.before.ok_or_else(|| Error::internal("a new table has no types to change"))?;
+        let old_row = stored::RowScope { columns: &before.columns, ..self.row_scope() };
+        let values = match using {
+            Some(node) => old_row.value(node)?,
+            None => old_row.value(&expression(&quote_identifier(name))?)?,
+        };
+        let given = values.ty;
         if !stored::is_assignable(given, ty) {
             let message = format!("column \"{name}\" needs an explicit cast to type {ty}");
             let hint = format!("Add USING {}::{}.", quote_identifier(name), ty.format(modifier));
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint(hint));
         }
         let needs_zone = from != ty && [from.scalar, ty.scalar].contains(&Scalar::Timestamptz);
-        if needs_zone && !self.planner.scope.context.zone.is_utc() {
-            let what = format!("converting {from} to {ty} in a time zone other than UTC");
-            return Err(Error::unsupported(what));
-        }
         if !ty.is_integer() && column.identity.is_some_and(|it| it.kind == IdentityKind::Serial) {
             return Err(Error::unsupported(format_args!("converting a serial column to {ty}")));
         }
         self.column_mut(name)?.clone_from(&column);
-        self.alterations.push(Alteration::Retype { name: name.to_owned(), ty, modifier });
+        if is_plain_cast(&values, &column, before)
+            && (!needs_zone || self.planner.scope.context.zone.is_utc())
+        {
+            self.alterations.push(Alteration::Retype { name: name.to_owned(), ty, modifier });
+        } else {
+            self.compute(&column, Computed::Using(values));
+        }
         let Some(default) = column.default else { return Ok(()) };
         let converted = self.set_default(name, Some(&expression(&default.sql)?));
         converted.map_err(|error| in_stored_text(&error, &default.sql))
     }
+}
 
-    /// Returns the type of a `using` clause, which may only cast the column to its new type.
-    fn plain_cast(&mut self, node: &Node, column: &Column) -> Result<Type> {
-        let is_text = |ty| matches!(ty, Type::TEXT | Type::VARCHAR);
-        let whole = self.row_scope().value(node)?;
-        let mut expr = &whole;
-        while let ExprKind::Cast(operand) = &expr.kind
-            && (expr.ty == column.ty || (is_text(expr.ty) && is_text(column.ty)))
-            && [Modifier::NONE, column.modifier].contains(&expr.modifier)
-        {
-            self.truncates |= expr.modifier != Modifier::NONE
-                && matches!(expr.ty.scalar, Scalar::Varchar | Scalar::Bpchar);
-            expr = operand;
+/// Whether an expression only casts a column to its new type, as a rewrite does. That cast does not
+/// truncate strings.
+fn is_plain_cast(mut expr: &Expr, column: &Column, before: &Schema) -> bool {
+    let is_text = |ty| matches!(ty, Type::TEXT | Type::VARCHAR);
+    let old = before.column_with_id(column.id);
+    let old_length = old.filter(|old| is_text(old.ty)).and_then(|old| old.modifier.length());
+    while let ExprKind::Cast(operand) = &expr.kind
+        && (expr.ty == column.ty || (is_text(expr.ty) && is_text(column.ty)))
+        && [Modifier::NONE, column.modifier].contains(&expr.modifier)
+    {
+        let may_truncate = matches!(expr.ty.scalar, Scalar::Varchar | Scalar::Bpchar)
+            && expr.modifier.length().is_some_and(|new| old_length.is_none_or(|old| new < old));
+        if may_truncate {
+            return false;
         }
-        match expr.kind {
-            ExprKind::Column(id) if Some(id.index()) == self.schema.position_of(column.id) => {
-                Ok(whole.ty)
-            }
-            _ => Err(Error::unsupported("a USING clause other than a cast to the new type")
-                .with_hint("Add a column, update it, drop the old one, and rename the new one.")),
-        }
+        expr = operand;
     }
+    matches!(expr.kind, ExprKind::Column(id) if Some(id.index()) == before.position_of(column.id))
 }
 
 /// Replaces an error's position, which does not refer to the statement, by the text.

@@ -1,6 +1,6 @@
 //! The elements of `create table`, and the actions of `alter table`.
 
-use breccia_postgres_values::{Error, Result};
+use breccia_postgres_values::Result;
 use breccia_schema::{Identity, IdentityKind};
 
 use super::tree::{Clause, Constraint, Rule, TableOption};
@@ -10,7 +10,7 @@ use crate::syntax::{Parser, TokenKind};
 const OTHER_TABLE_ACTIONS: &str = "alter constraint,attach partition,cluster on,detach partition,\
     disable,enable,force row level security,inherit,no force row level security,no inherit,not of,\
     of,replica identity,set access method,set logged,set schema,set tablespace,\
-    set unlogged,set without,validate constraint";
+    set unlogged,set without";
 
 const OTHER_COLUMN_ACTIONS: &str = "drop expression,options,reset,\
     set compression,set expression,set statistics,set storage,set";
@@ -26,9 +26,6 @@ pub(super) fn element(parser: &mut Parser<'_>) -> Result<Clause> {
 pub(super) fn alterations(parser: &mut Parser<'_>) -> Result<Vec<Clause>> {
     if !parser.eat("rename") {
         return parser.list(alteration);
-    }
-    if parser.peek() == "to" {
-        return Err(Error::unsupported("renaming a table"));
     }
     let is_constraint = !parser.eat("column") && parser.eat("constraint");
     let from = parser.identifier()?;
@@ -48,6 +45,8 @@ fn alteration(parser: &mut Parser<'_>) -> Result<Clause> {
         addition(parser)
     } else if parser.eat("drop") {
         removal(parser)
+    } else if parser.eat("validate constraint") {
+        Ok(Clause::ValidateConstraint { name: parser.identifier()? })
     } else if parser.eat("set") {
         parser.enclosed_list(option).map(Clause::SetOptions)
     } else if parser.eat("reset") {

@@ -33,7 +33,7 @@ pub(super) fn column(parser: &mut Parser<'_>) -> Result<NewColumn> {
         constraints.push(Constraint { name: None, rule: Rule::NotNull(name.clone()) });
     }
     if allows_null
-        && constraints.iter().any(|it| !matches!(it.rule, Rule::Check(_) | Rule::Unique(_)))
+        && constraints.iter().any(|it| !matches!(it.rule, Rule::Check { .. } | Rule::Unique(_)))
     {
         return Err(syntax_error(format!("column \"{name}\" is declared both NULL and NOT NULL")));
     }
@@ -119,7 +119,7 @@ fn rule(parser: &mut Parser<'_>, column: Option<&str>) -> Result<Rule> {
     let rule = if parser.eat("check (") {
         let condition = parser.expr()?;
         parser.expect(")")?;
-        Rule::Check(condition)
+        Rule::Check { condition, is_not_valid: column.is_none() && parser.eat("not valid") }
     } else if parser.eat("not null") {
         Rule::NotNull(match column {
             Some(column) => column.to_owned(),
@@ -137,7 +137,10 @@ fn rule(parser: &mut Parser<'_>, column: Option<&str>) -> Result<Rule> {
         Rule::PrimaryKey(columns)
     } else if parser.eat("unique") {
         parser.eat("nulls distinct");
-        reject(parser, "unique", "nulls not distinct,using index")?;
+        reject(parser, "unique", "nulls not distinct")?;
+        if column.is_none() && parser.eat("using index") {
+            return parser.identifier().map(Rule::UniqueIndex);
+        }
         let columns = match column {
             Some(column) => vec![column.to_owned()],
             None => parser.enclosed_list(key_column)?,

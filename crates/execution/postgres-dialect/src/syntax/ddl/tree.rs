@@ -19,7 +19,7 @@ pub(crate) enum Statement {
     Truncate { names: Vec<Name>, restarts_identities: bool },
     Lock { names: Vec<Name>, mode: TableMode, waits: bool },
     CreateIndex(CreateIndex),
-    RenameIndex { name: Name, if_exists: bool, to: String },
+    Rename { tag: &'static str, name: Name, if_exists: bool, to: String },
     DropIndexes { names: Vec<Name>, if_exists: bool, is_concurrent: bool },
     Hint { tag: &'static str, is_full: bool, targets: Vec<Target> },
 }
@@ -83,6 +83,7 @@ pub(crate) enum Clause {
     AddConstraint(Constraint),
     DropConstraint { name: String, if_exists: bool },
     RenameConstraint { from: String, to: String },
+    ValidateConstraint { name: String },
     SetOptions(Vec<TableOption>),
 }
 
@@ -109,8 +110,13 @@ pub(crate) struct Constraint {
 
 #[derive(Debug)]
 pub(crate) enum Rule {
-    Check(Node),
+    Check {
+        condition: Node,
+        is_not_valid: bool,
+    },
     NotNull(String),
     PrimaryKey(Vec<String>),
     Unique(Vec<String>),
+    /// Turns the unique index with this name into a constraint.
+    UniqueIndex(String),
 }

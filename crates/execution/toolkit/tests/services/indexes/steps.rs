@@ -51,7 +51,7 @@ impl Replica {
         (key, value): (&'static str, &'static str),
         named: &[MaintainedIndex],
     ) {
-        let (table, key, value) = (TableRef { id, kind: RowKind::Plain }, key.into(), value.into());
+        let (table, key, value) = (TableRef::new(id, RowKind::Plain), key.into(), value.into());
         let put = KvWrite::Put { table, key, value, expiry: Expiry::Never, version: None };
         let calls = vec![Call { writes: vec![put], ..Call::default() }];
         self.apply(Commit { lanes: Vec::new(), calls, indexes: named.to_vec() }.command());

@@ -329,7 +329,7 @@ mod tests {
     #[test]
     fn a_large_page_is_told_in_several_messages_that_each_have_a_cursor() {
         let options = TableOptions::default();
-        let table = Table { id: Default::default(), name: "t".into(), options };
+        let table = Table::new(Default::default(), "t".into(), options);
         let row = |key: &'static str, bytes| kv::Row {
             key: key.into(),
             value: vec![0; bytes].into(),

@@ -168,8 +168,7 @@ impl Destination {
             }
             None => {
                 let writes = rows.iter().map(|row| &row.write).collect();
-                let results = self.node.write_imported(&self.table, writes, self.lease).await;
-                results.into_iter().map(|result| result.map(drop)).collect()
+                self.node.write_imported(&self.table, writes, self.lease).await
             }
         })
     }

@@ -133,7 +133,7 @@ impl Changing<'_, '_, '_> {
             }
         }
         for live in tables {
-            let mut empty = Table { id: self.records.take_table_id()?, ..live.clone() };
+            let mut empty = Table { id: self.records.take_table_id()?, renames: 0, ..live.clone() };
             self.inherit_schema(&live, &mut empty)?;
             if restarts_identities {
                 self.rules.typed.families.remove(&empty.id);

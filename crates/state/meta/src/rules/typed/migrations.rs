@@ -13,7 +13,7 @@ use breccia_types::limits::{INDEXES_MAX, SCHEMAS_BYTES_MAX};
 use breccia_types::{IndexId, NodeId, TableId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{Switch, rejected, table_or_copy};
+use super::{Rename, Switch, rejected, table_or_copy};
 use crate::rules::{Changing, ListedIndex, PassOrigin, RulesRecord};
 use crate::{MetaError, MetaRefusal, MetaReply, encode, refused};
 
@@ -68,11 +68,14 @@ pub struct Migrator {
 }
 
 /// All changes that a transaction makes to the catalog.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Migration {
     /// The names that pass to other tables.
     pub switches: BTreeMap<String, Switch>,
-    /// The tables that get other schemas or indexes, after the switches.
+    /// The live tables that get other names. The switch of such a name may replace the table.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub renames: Vec<Rename>,
+    /// The tables that get other schemas or indexes, under the names that they have afterward.
     pub alterations: Vec<TableAlteration>,
     /// The leases of the drafts that must still exist.
     pub leases: BTreeSet<u64>,
@@ -141,11 +144,30 @@ impl PreparedMigration {
     pub fn fences(&self, name: &str) -> bool {
         self.written.contains(name)
             || self.migration.switches.contains_key(name)
+            || self.migration.renames.iter().any(|it| it.from == name || it.to == name)
             || self.migration.alterations.iter().any(|it| it.origin.name == name)
     }
 }
 
 impl Migration {
+    /// Returns the holder of a name, unless the migration renames it.
+    pub(super) fn keeps_name(&self, holder: Option<TableId>) -> Option<TableId> {
+        holder.filter(|id| self.renames.iter().all(|rename| rename.table != *id))
+    }
+
+    /// Returns the live table that gets a name from another.
+    pub(super) fn renamed_to(&self, name: &str) -> Option<&Rename> {
+        self.renames.iter().find(|rename| rename.to == name)
+    }
+
+    /// Returns the live tables that are dropped or replaced, with their present names.
+    fn discarded(&self) -> impl Iterator<Item = (&String, TableId)> {
+        let is_replaced =
+            |it: &&Rename| self.switches.get(&it.to).is_some_and(|it| it.copy.is_some());
+        let renamed = self.renames.iter().filter(is_replaced).map(|it| (&it.from, it.table));
+        self.switches.iter().filter_map(|(name, it)| Some((name, it.live?))).chain(renamed)
+    }
+
     fn copies(&self) -> impl Iterator<Item = TableId> {
         self.switches.values().filter_map(|switch| switch.copy)
     }
@@ -172,9 +194,7 @@ impl RulesRecord {
             self.switch(name, now);
             self.wanted.typed.entry(*table).and_modify(|stamp| *stamp = self.wanted.revision);
         }
-        for (name, live) in
-            migration.switches.iter().filter_map(|(name, it)| Some((name, it.live?)))
-        {
+        for (name, live) in migration.discarded() {
             if is_hidden {
                 self.wanted.retired.insert(live);
             } else {
@@ -278,15 +298,16 @@ impl Changing<'_, '_, '_> {
     /// Returns the reason why a migration cannot be published now, if there is one.
     fn obstacle_to(&self, migration: &Migration) -> Result<Option<MetaReply>, MetaError> {
         let held = BTreeSet::from_iter(self.rules.migrations.drafts.values().map(|it| it.1));
-        let mut is_current = migration.leases.is_subset(&held)
-            && self.check_block(&migration.switches)? == MetaReply::Done;
+        let mut is_current = migration.leases.is_subset(&held) && self.can_switch_all(migration)?;
         let mut indexes: usize =
             self.rules.wanted.indexes.values().map(|it| it.indexes.len()).sum();
         let mut adds_indexes = false;
         for alteration in &migration.alterations {
             let PassOrigin { name, table, .. } = &alteration.origin;
             let schema = self.records.schema_rule(*table)?.map(|rule| rule.schema);
-            is_current &= table_or_copy(self.records, name, *table)?.is_some()
+            let stored_name = migration.renamed_to(name).map_or(name, |rename| &rename.from);
+            is_current &= (self.rules.typed.private.contains_key(table)
+                || table_or_copy(self.records, stored_name, *table)?.is_some())
                 && !self.rules.wanted.retired.contains(table)
                 && schema.map(|it| it.revision) == alteration.revision
                 && self.index_ids(*table) == alteration.former_indexes;
@@ -297,6 +318,8 @@ impl Changing<'_, '_, '_> {
         }
         Ok(if !is_current {
             Some(refused(MetaRefusal::Superseded))
+        } else if let Some(refusal) = self.obstacle_to_renames(migration)? {
+            Some(refusal)
         } else if adds_indexes && indexes > INDEXES_MAX {
             Some(rejected(breccia_types::index::IndexError::TooManyInCluster.to_string()))
         } else if migration.alterations.iter().any(|it| it.schema.is_some()) {
@@ -348,9 +371,7 @@ impl Changing<'_, '_, '_> {
         for table in self.leased_tables(&migration.leases) {
             self.rules.end_draft(table, self.now);
         }
-        for (name, switch) in &migration.switches {
-            self.switch_name(name, switch.copy)?;
-        }
+        self.switch_names(&migration, at)?;
         migration.alterations.into_iter().try_for_each(|it| self.alter(it, at))
     }
 

@@ -100,7 +100,7 @@ impl Changing<'_, '_, '_> {
             new.is_packed |= self.may_pack(new)?;
         }
         if let Some(retention) = self.rules.retention(table.id) {
-            history::record(self.records, table.id, new.clone(), retention, at)?;
+            history::record(self.records, &table, new.clone(), retention, at)?;
         }
         let Some(new) = new else {
             self.rules.remove_schema(self.records, table.id)?;
@@ -157,9 +157,24 @@ impl Changing<'_, '_, '_> {
             partition: table.options.partition,
             is_versioned: table.to_ref().kind == RowKind::Versioned,
             schema,
+            renames: table.renames,
         };
+        self.put_rule(table, &rule)
+    }
+
+    /// Gives the name and the count of renames of a table to its rule, if it has one.
+    pub(super) fn rename_rule(&mut self, live_name: &str, table: &Table) -> Result<(), MetaError> {
+        let Some(rule) = self.records.schema_rule(table.id)? else { return Ok(()) };
+        if rule.name == live_name && rule.renames == table.renames {
+            return Ok(());
+        }
+        let name = live_name.to_owned();
+        self.put_rule(table, &SchemaRule { name, renames: table.renames, ..rule })
+    }
+
+    fn put_rule(&mut self, table: &Table, rule: &SchemaRule) -> Result<(), MetaError> {
         let others = self.rules.typed.bytes.saturating_sub(self.records.schema_bytes(table.id)?);
-        self.records.put_schema_rule(table.id, &rule);
+        self.records.put_schema_rule(table.id, rule);
         self.rules.typed.bytes = others + self.records.schema_bytes(table.id)?;
         self.rules.switch(&table.name, self.now);
         self.rules.wanted.typed.insert(table.id, self.rules.wanted.revision);

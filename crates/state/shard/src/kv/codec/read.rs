@@ -314,7 +314,7 @@ mod tests {
     fn view() -> TableView {
         let retention =
             Retention { keep_versions: Some(3), keep_for: Some(Duration::from_secs(9)) };
-        TableView { id: TableId::new(300), kind: RowKind::Versioned, retention }
+        TableView { id: TableId::new(300), kind: RowKind::Versioned, renames: 0, retention }
     }
 
     fn key() -> Bytes {

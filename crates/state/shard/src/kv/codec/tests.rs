@@ -11,7 +11,7 @@ fn bytes() -> impl Strategy<Value = Bytes> {
 
 fn table() -> impl Strategy<Value = TableRef> {
     let kind = prop_oneof![Just(RowKind::Plain), Just(RowKind::Versioned), Just(RowKind::Monoid)];
-    (any::<u32>(), kind).prop_map(|(id, kind)| TableRef { id: TableId::new(id), kind })
+    (any::<u32>(), kind).prop_map(|(id, kind)| TableRef::new(TableId::new(id), kind))
 }
 
 fn expiry() -> impl Strategy<Value = Expiry> {
@@ -78,7 +78,7 @@ fn reply() -> impl Strategy<Value = KvReply> {
 
 #[test]
 fn a_conditional_write_keeps_its_format_and_cannot_be_nested() {
-    let table = TableRef { id: TableId::new(16), kind: RowKind::Plain };
+    let table = TableRef::new(TableId::new(16), RowKind::Plain);
     let delete = KvWrite::Delete { table, key: "k".into(), expiry: Expiry::Never, version: None };
     let required = Some(RowPattern::Tags(vec![RowTag([7; 16])]));
     let write = delete.clone().only_if(Condition { required, forbidden: Some(RowPattern::Any) });
@@ -121,7 +121,7 @@ proptest! {
 
 #[test]
 fn the_bytes_of_version_one_stay_what_they_are() {
-    let table = TableRef { id: TableId::new(300), kind: RowKind::Plain };
+    let table = TableRef::new(TableId::new(300), RowKind::Plain);
     let put = KvWrite::Put {
         table,
         key: Bytes::from_static(b"k"),

@@ -178,7 +178,7 @@ impl Spill {
     }
 
     fn table_ref(&self, id: TableId) -> TableRef {
-        if id == self.table.id { self.table } else { TableRef { id, kind: RowKind::Plain } }
+        if id == self.table.id { self.table } else { TableRef::new(id, RowKind::Plain) }
     }
 
     /// Returns the latest write in a row's record that is not undone.

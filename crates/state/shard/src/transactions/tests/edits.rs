@@ -26,6 +26,7 @@ fn install(replica: &mut Replica, schema: &Schema) {
     let mut rules = TableRules { revision: schema.revision, ..TableRules::default() };
     for table in [PLAIN, VERSIONED] {
         let rule = SchemaRule {
+            renames: 0,
             name: "t".into(),
             partition: Partition::WholeKey,
             is_versioned: table == VERSIONED,

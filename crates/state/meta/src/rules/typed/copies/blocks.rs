@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use breccia_schema::Schema;
-use breccia_types::{IndexId, Partition, Table, TableId};
+use breccia_types::{IndexId, Partition, Table, TableId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Definition, PrivateRecord, private_name, table_or_copy};
+use crate::rules::typed::migrations::Migration;
 use crate::rules::{Changing, drop_previous};
 use crate::{MetaError, MetaRefusal, MetaReply, drop_with_grants, refused};
 
@@ -89,13 +90,18 @@ impl Changing<'_, '_, '_> {
                 discarded.into_iter().try_for_each(|copy| self.discard(copy))?;
                 Ok(MetaReply::Done)
             }
-            BlockChange::Check(switches) => self.check_block(&switches),
-            BlockChange::Commit(switches) => {
-                let reply = self.check_block(&switches)?;
-                if reply == MetaReply::Done {
-                    switches.iter().try_for_each(|(name, it)| self.switch_name(name, it.copy))?;
+            BlockChange::Check(ref switches) | BlockChange::Commit(ref switches) => {
+                let migration = Migration { switches: switches.clone(), ..Migration::default() };
+                if !self.can_switch_all(&migration)? {
+                    return Ok(refused(MetaRefusal::Superseded));
                 }
-                Ok(reply)
+                if matches!(change, BlockChange::Commit(_)) {
+                    migration.switches.iter().try_for_each(|(name, switch)| {
+                        self.vacate(name, *switch)?;
+                        self.fill(name, *switch)
+                    })?;
+                }
+                Ok(MetaReply::Done)
             }
         }
     }
@@ -130,52 +136,78 @@ impl Changing<'_, '_, '_> {
         self.rules.indexes(table).iter().map(|index| index.id).collect()
     }
 
-    pub(in crate::rules) fn check_block(
+    pub(in crate::rules) fn can_switch_all(
         &self,
-        switches: &BTreeMap<String, Switch>,
-    ) -> Result<MetaReply, MetaError> {
-        for (name, switch) in switches {
-            if !self.can_switch(name, *switch)? {
-                return Ok(refused(MetaRefusal::Superseded));
+        migration: &Migration,
+    ) -> Result<bool, MetaError> {
+        for (name, switch) in &migration.switches {
+            if !self.can_switch(name, *switch, migration)? {
+                return Ok(false);
             }
         }
-        Ok(MetaReply::Done)
+        Ok(true)
     }
 
-    fn can_switch(&self, name: &str, switch: Switch) -> Result<bool, MetaError> {
+    fn can_switch(
+        &self,
+        name: &str,
+        switch: Switch,
+        migration: &Migration,
+    ) -> Result<bool, MetaError> {
         let live = self.records.table(name)?;
-        if live.as_ref().map(|it| it.id) != switch.live || self.is_protected(live.as_ref())? {
+        if migration.keeps_name(live.as_ref().map(|it| it.id)) != switch.live
+            || self.is_protected(live.as_ref())?
+        {
             return Ok(false);
         }
         let Some(id) = switch.copy else { return Ok(true) };
         let Some(record) = self.rules.typed.private.get(&id) else { return Ok(false) };
+        let predecessor = migration.renamed_to(name).map(|rename| rename.table).or(switch.live);
         // The copy would undo a change that was made to its original in the meantime.
         let is_current = record.replaces.is_none_or(|original| {
-            switch.live == Some(original)
+            predecessor == Some(original)
                 && self.rules.wanted.typed.get(&original).copied() == record.stamp
                 && self.index_ids(original) == record.indexes
                 && !self.rules.wanted.retired.contains(&original)
         });
-        Ok(is_current && self.records.table(&private_name(name, id))?.is_some())
+        Ok(is_current && self.records.table(&private_name(&record.name, id))?.is_some())
     }
 
-    pub(in crate::rules) fn switch_name(
+    /// Drops tables, then renames others, and then makes the copies live.
+    pub(in crate::rules) fn switch_names(
         &mut self,
-        name: &str,
-        copy: Option<TableId>,
+        migration: &Migration,
+        at: Timestamp,
     ) -> Result<(), MetaError> {
-        let record = copy.and_then(|id| self.rules.typed.private.get(&id).cloned());
-        if record.as_ref().is_none_or(|record| record.replaces.is_none()) {
-            let creator = record.as_ref().and_then(|record| record.creator.as_deref());
+        for (name, switch) in &migration.switches {
+            if switch.live.is_some() {
+                self.vacate(name, *switch)?;
+            }
+        }
+        self.rename_tables(&migration.renames, at)?;
+        migration.switches.iter().try_for_each(|(name, switch)| self.fill(name, *switch))
+    }
+
+    /// Drops the table that has a name, unless a copy of it takes its place.
+    fn vacate(&mut self, name: &str, switch: Switch) -> Result<(), MetaError> {
+        let record = switch.copy.and_then(|id| self.rules.typed.private.get(&id));
+        if record.is_none_or(|record| record.replaces.is_none() || record.replaces != switch.live) {
+            let creator = record.and_then(|record| record.creator.as_deref());
             drop_with_grants(self.records, name, creator, self.level)?;
             drop_previous(self.records, name)?;
         }
-        if let Some((id, record)) = copy.zip(record)
-            && let Some(copy) = self.records.table(&private_name(name, id))?
-        {
-            let live = self.records.table(name)?;
-            self.adopt(&record, copy, live)?;
-        }
         Ok(())
+    }
+
+    /// Gives a name to the copy of a switch, which may have been staged under another.
+    fn fill(&mut self, name: &str, switch: Switch) -> Result<(), MetaError> {
+        let Some(id) = switch.copy else { return Ok(()) };
+        let Some(record) = self.rules.typed.private.get(&id).cloned() else { return Ok(()) };
+        let Some(copy) = self.records.table(&private_name(&record.name, id))? else {
+            return Ok(());
+        };
+        self.rename_rule(name, &copy)?;
+        let live = self.records.table(name)?;
+        self.adopt(&PrivateRecord { name: name.to_owned(), ..record }, copy, live).map(drop)
     }
 }

@@ -1,25 +1,26 @@
-//! Visits the rows of a page, or all their versions.
+//! Visits the rows that a page of a pass or a step of an index build covers.
 
 use std::ops::ControlFlow;
 
 use breccia_store::{Bounds, StoreError, Transaction, key, row};
 use breccia_types::kv::Direction;
-use breccia_types::table::RowKind;
+use breccia_types::table::{Retention, RowKind, TableRef};
 use breccia_types::{TableView, Timestamp};
 
-use super::{Definition, Position};
+use crate::passes::{Definition, Position};
 
 /// The number of unwanted versions of a row after which a seek is faster than reading on.
 const VERSIONS_SKIPPED_MAX: usize = 32;
 
 /// A stored row or version.
-pub(super) struct Visited<'r> {
-    pub(super) raw: &'r [u8],
-    pub(super) key: &'r [u8],
-    pub(super) version: Option<Timestamp>,
-    pub(super) expires_at: Option<Timestamp>,
+pub(crate) struct Visited<'r> {
+    pub(crate) raw: &'r [u8],
+    pub(crate) stored: &'r [u8],
+    pub(crate) key: &'r [u8],
+    pub(crate) version: Option<Timestamp>,
+    pub(crate) expires_at: Option<Timestamp>,
     /// `None` if the row is deleted or has expired. Replicas differ in which of those they store.
-    pub(super) value: Option<&'r [u8]>,
+    pub(crate) value: Option<&'r [u8]>,
 }
 
 /// The versions of one row that are newer than the next one.
@@ -31,7 +32,7 @@ struct Newer {
 
 /// Calls `on_row` for each row from a position up to the key `to`, until it breaks. An edit visits
 /// the newest version of a row, and a schema change all versions that the retention keeps.
-pub(super) fn walk(
+pub(crate) fn walk(
     transaction: &Transaction<'_>,
     definition: &Definition,
     from: &Position,
@@ -42,17 +43,44 @@ pub(super) fn walk(
     if definition.kind().is_edit() {
         table.retention.keep_versions = Some(1);
     }
-    let now = transaction.timestamp();
     let upper = match to {
         Some(to) => key::position(table.id, table.kind, to),
         None => key::bounds_of_prefix(table.id, table.kind, &[]).upper,
     };
-    let mut resume_at = Some(match from.version {
+    let lower = match from.version {
         Some(version) => key::version(table.id, &from.key, version),
         None => key::position(table.id, table.kind, &from.key),
-    });
-    let mut current = from.key.to_vec();
-    let mut newer = Newer::before(transaction, table, from)?;
+    };
+    let newer = Newer::before(transaction, table, from)?;
+    let bounds = Bounds { lower, upper };
+    visit(transaction, table, bounds, (from.key.to_vec(), newer), |row| Ok(on_row(row)))
+}
+
+/// Calls `on_row` for the newest version of each row between two raw keys, until it breaks.
+pub(crate) fn walk_newest(
+    transaction: &Transaction<'_>,
+    table: TableRef,
+    from: &[u8],
+    to: Option<&[u8]>,
+    on_row: impl FnMut(Visited<'_>) -> Result<ControlFlow<()>, StoreError>,
+) -> Result<(), StoreError> {
+    let all = key::bounds_of_prefix(table.id, table.kind, &[]);
+    let upper = to.map_or(all.upper.as_slice(), |to| to.min(all.upper.as_slice())).to_vec();
+    let bounds = Bounds { lower: all.lower.max(from.to_vec()), upper };
+    let table = table.view(Retention { keep_versions: Some(1), keep_for: None });
+    visit(transaction, table, bounds, Default::default(), on_row)
+}
+
+/// `current` is the key of the row in which the bounds begin, and `newer` has its earlier versions.
+fn visit(
+    transaction: &Transaction<'_>,
+    table: TableView,
+    Bounds { lower, upper }: Bounds,
+    (mut current, mut newer): (Vec<u8>, Newer),
+    mut on_row: impl FnMut(Visited<'_>) -> Result<ControlFlow<()>, StoreError>,
+) -> Result<(), StoreError> {
+    let now = transaction.timestamp();
+    let mut resume_at = Some(lower);
     let mut skipped = 0;
     while let Some(lower) = resume_at.take() {
         let bounds = Bounds { lower, upper: upper.clone() };
@@ -60,9 +88,10 @@ pub(super) fn walk(
             let head = row::decode_head(stored)?;
             let value = stored.get(head.bytes..).filter(|_| !head.deleted && !head.is_expired(now));
             let key = key::key_of_row(raw).unwrap_or_default();
-            let visited = Visited { raw, key, version: None, expires_at: head.expires_at, value };
+            let visited =
+                Visited { raw, stored, key, version: None, expires_at: head.expires_at, value };
             if table.kind != RowKind::Versioned {
-                return Ok(on_row(visited));
+                return on_row(visited);
             }
             let Some((shared, version)) = key::split_version(raw) else {
                 return Ok(ControlFlow::Continue(()));
@@ -74,7 +103,7 @@ pub(super) fn walk(
             }
             if !newer.hides_next(table, now) {
                 newer = Newer { count: newer.count.saturating_add(1), oldest: Some(version) };
-                return Ok(on_row(Visited { key: &current, version: Some(version), ..visited }));
+                return on_row(Visited { key: &current, version: Some(version), ..visited });
             }
             skipped += 1;
             if skipped < VERSIONS_SKIPPED_MAX {
