@@ -1,6 +1,6 @@
 //! The tables as a transaction block has defined them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -111,10 +111,9 @@ impl TableNames {
 
     /// Returns the tables that the block has altered and still sees, with their names.
     pub fn altered(&self) -> impl Iterator<Item = (TableId, &str)> {
+        let discarded = BTreeSet::from_iter(self.discarded().map(|(table, _)| table));
         let all = self.drafts.iter().map(|(id, draft)| (*id, draft.name.as_str()));
-        all.filter(|(id, name)| {
-            !self.contains(name) || self.holder(name).and_then(Holder::visible) == Some(*id)
-        })
+        all.filter(move |(id, _)| !discarded.contains(id))
     }
 
     pub(crate) fn holder(&self, name: &str) -> Option<&Holder> {

@@ -167,9 +167,9 @@ async fn a_conflicting_definition_fails_the_commit_before_any_row_changes() {
     let client = client().await;
     for (own, rival) in [
         ("create table u (n int)", "create table u (n int, m int)"),
-        ("truncate u", "alter table u add k int"),
-        ("truncate u", "create index on u (n)"),
-        ("create index on u (m)", "alter table u rename m to j"),
+        ("truncate u", "create unique index concurrently on u (n)"),
+        ("truncate u", "create index on u (m)"),
+        ("create index on u (n, m)", "create unique index concurrently on u (m, n)"),
     ] {
         let block = begin(&client, &format!("delete from t\ncreate table v (n int)\n{own}")).await;
         script(&client, rival).await;
@@ -197,7 +197,7 @@ async fn a_transaction_alters_a_table_that_it_has_locked_and_keeps_the_locks() {
 async fn rows_move_between_tables_in_one_commit() {
     let client = client().await;
     let block = begin(&client, "create table archive as select * from t\ndelete from t").await;
-    script(&client, "alter table t add m int").await;
+    script(&client, "create unique index concurrently on t (n)").await;
     script(&block, "commit => error 40001").await;
     script(&client, "select * from archive => error 42P01\ncreate table u as select 0 as n").await;
     begin(&client, "truncate u\ninsert into u select n from t\ndelete from t\ncommit").await;

@@ -28,7 +28,7 @@ async fn all_actions_of_an_alter_table_take_effect_or_none() {
         alter table t drop old, alter s type int using s::int => error 22P02
         alter table t drop old, add check (n > 5) => error 23514
         alter table t add k int not null => error 23502
-        alter table t alter s type varchar(2) using s::varchar(2) => error 0A000
+        alter table t drop old, alter s type varchar(2) => error 22001
         update t set s = '20' where id = 2 returning * => 2|0|6|20; UPDATE 1
         alter table t drop old, alter s type int using s::int, add k int not null default 7
         select * from t order by id => 1|5|10|7; 2|6|20|7

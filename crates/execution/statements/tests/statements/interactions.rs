@@ -41,18 +41,18 @@ async fn canceled(owner: &Client, sql: &str) -> Error {
 async fn a_canceled_update_reports_its_rows_and_a_canceled_check_leaves_no_constraint() {
     let node = node().await;
     let client = Client::new(&node);
-    script(&client, "create table t as select 0 as n from generate_series(1, 200)").await;
+    script(&client, "create table t as select 0 as n, u from generate_series(1, 200) u").await;
     // A prepared transaction holds up every pass in its shard.
     node.transactions().pause_resolver(true);
     let table = node.table("t").await.unwrap();
     let keys = keys_apart(&node, &table, "key");
     let held = Phased::prepare(&node, transfer(&[Arc::clone(&table), table], &keys, 5)).await;
     let error = canceled(&client, "update t set n = n + 1").await;
-    canceled(&client, "alter table t add check (n < 2)").await;
+    canceled(&client, "create unique index concurrently on t (u)").await;
     held.commit().await;
 
     // This pass comes after any page that the canceled one might still have applied.
-    script(&client, "alter table t add check (n < 9)\ninsert into t values (2)").await;
+    script(&client, "alter table t add check (n < 9)\ninsert into t values (2, 1)").await;
     let changed: u32 = client.answer("select count(*) from t where n = 1").await.parse().unwrap();
     assert!((1..200).contains(&changed), "{changed}");
     assert!(

@@ -333,12 +333,12 @@ async fn a_large_transaction_outlasts_transfers_and_splits_but_not_its_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_schema_change_does_not_wait_for_a_spill() {
+async fn a_concurrent_schema_change_does_not_wait_for_a_spill() {
     let client = filled(&node().await).await;
     let open = client.begin(ReadCommitted);
     script(&open, "update w set n = 0").await;
     script(&client, "select from w for key share nowait => error 55P03").await;
-    script(&client, "alter table w add check (n >= 0)").await;
+    script(&client, "create unique index concurrently on w (id, u)").await;
     script(&open, "commit => error 40001").await;
     script(&client, &format!("{SUM} => 40|820")).await;
 }

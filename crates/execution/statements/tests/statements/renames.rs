@@ -26,7 +26,7 @@ async fn a_table_keeps_its_rows_and_the_names_of_its_parts() {
         insert into u (n) values (30) => error 23505
         update u set m = 7 where n = 20 => UPDATE 1
         select id from u where m = 7 => 2
-        select relname from pg_class where relnamespace = 2200 order by 1 => t_id_seq; t_m_idx; t_n_key; t_pkey; u
+        select relname from pg_class where relnamespace = 2200 and relname !~ 'redis' order by 1 => t_id_seq; t_m_idx; t_n_key; t_pkey; u
         alter sequence t_id_seq rename to u_id_seq
         alter table t_pkey rename to u_pkey
         create table t (id serial primary key)
@@ -96,6 +96,10 @@ async fn renames_combine_with_all_other_definitions_and_with_rollbacks() {
             "alter table t rename to u\ncreate table t (a int)\ndrop table u",
             "t\nselect count(a) from t => 0",
         ),
+        (
+            "alter table t rename to u\ntruncate u\nalter table u rename to v",
+            "v\nselect count(*) from v => 0",
+        ),
     ] {
         let client = client().await;
         begin(&client, lines).await.roll_back_to(0).await;
@@ -113,7 +117,9 @@ async fn a_feed_and_a_previous_copy_follow_their_table() {
     node.create_table("plain", TableOptions::default()).await.unwrap();
     node.replacements().stage("plain", None, false).await.unwrap();
     script(&client, "alter table plain rename to other => error 55006").await;
-    node.replacements().publish("plain", PublishOptions::default()).await.unwrap();
+    let mut options = PublishOptions::default();
+    options.allow_empty = true;
+    node.replacements().publish("plain", options).await.unwrap();
     script(&client, "alter table plain rename to other").await;
     node.replacements().roll_back("other", None).await.unwrap();
     let table = node.table("other").await.unwrap();
