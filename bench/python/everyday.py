@@ -7,7 +7,7 @@ random node. A single client uses a node that does not lead the meta shard.
 Before a kind is measured, five runs must give the same rows, types and counts on both systems. After
 a round of writes, a sum or count must match the number of runs. The first second of a round is
 omitted, because PostgreSQL's new processes start with cold caches, unless a client then completes
-fewer than five runs. The figures of `copy`, `first-scan` and `index-build` are per row.
+fewer than five runs. The figures of the loads, `first-scan` and `index-build` are per row.
 
 Processor time is that of all three servers. Shards and rows read are means from `explain analyze`,
 summed over the lookups of a query, so a shard can count several times. No figure includes the

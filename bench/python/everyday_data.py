@@ -67,7 +67,7 @@ class Shop:
         self.buyers = scaled(4_500)
         self.orders = 20 * self.buyers
         self.stocked = scaled(50_000)
-        self.ledger_rows = scaled(300_000)
+        self.ledger_rows = scaled(1_000_000)
 
     def variables(self) -> dict[str, range]:
         counts = {

@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from everyday_data import Table
@@ -25,7 +25,7 @@ TRIES_MAX = 10
 # With fewer runs per client after the warm-up, the runs at the edges would distort the rate.
 RUNS_MIN = 5
 SCAN = "select branch, count(*), sum(cents) from ledger group by branch order by branch"
-STEPS = ["copy", "first-scan", "index-build"]
+STEPS = ["copy-unique", "copy", "first-scan", "index-build"]
 
 
 def session_of(servers: Servers) -> contextlib.closing[Session]:
@@ -114,7 +114,8 @@ class Sample:
 
 
 def load_steps(servers: Servers, table: Table, folder: Path) -> dict[str, Round]:
-    """Loads a new table, scans it and indexes it. The figures are per row."""
+    """Loads a table with and without a unique column, scans it and indexes it, per row."""
+    unique = replace(table, columns=f"{table.columns}, unique (note)")
 
     def measure(step: Callable[[], object]) -> Round:
         before = servers.processor_seconds()
@@ -124,10 +125,16 @@ def load_steps(servers: Servers, table: Table, folder: Path) -> dict[str, Round]
         return Round(table.rows / seconds, used / table.rows * 1e6)
 
     with servers.connect() as connection:
-        connection.execute(f"drop table if exists {table.name}")
-        steps: list[Callable[[], object]] = [
-            lambda: table.load(servers, folder, waits_for_standbys=True),
-            lambda: connection.execute(SCAN),
-            lambda: connection.execute(f"create index on {table.name} (account)"),
+
+        def load(loaded: Table) -> Round:
+            connection.execute(f"drop table if exists {table.name}")
+            servers.until_idle()
+            return measure(lambda: loaded.load(servers, folder, waits_for_standbys=True))
+
+        rounds = [
+            load(unique),
+            load(table),
+            measure(lambda: connection.execute(SCAN)),
+            measure(lambda: connection.execute(f"create index on {table.name} (account)")),
         ]
-        return dict(zip(STEPS, map(measure, steps), strict=True))
+        return dict(zip(STEPS, rounds, strict=True))

@@ -27,6 +27,14 @@ const migrations = {
         table.dropColumn('price');
       }),
   },
+  archive: {
+    up: async (db) => {
+      await db.schema.renameTable('stock', 'archive');
+      await db.schema.alterTable('archive', (table) => table.uuid('token').defaultTo(db.fn.uuid()));
+      await db('archive').where('pieces', 0).delete();
+    },
+    down: (db) => db.schema.renameTable('archive', 'stock'),
+  },
 };
 const migrationSource = {
   getMigrations: async () => Object.keys(migrations),
@@ -62,6 +70,8 @@ await knex
 show('by JSON', await firstPage(knex).whereJsonSupersetOf('details', { size: 1 }));
 
 show('migrated', await knex.migrate.latest());
+show('archived', await knex('archive').countDistinct('token'));
+show('reverted', await knex.migrate.down());
 show('columns', Object.entries(await knex('stock').columnInfo()).sort());
 show('sums', await knex('stock').select('state').count().sum('pieces').max('price').groupBy('state'));
 show('reverted', await knex.migrate.down());

@@ -116,7 +116,8 @@ impl Overlay {
         revision: Option<u64>,
     ) -> Result<Option<&Arc<TransactionSnapshot>>> {
         let snapshot = self.snapshot_of(table);
-        if snapshot.is_none_or(|it| it.has(table, revision.map(committed_revision))) {
+        let name = self.names.as_ref().map_or(&*table.name, |it| it.stored_name(&table.name));
+        if snapshot.is_none_or(|it| it.has(table.id, name, revision.map(committed_revision))) {
             return Ok(snapshot);
         }
         let message = format!(

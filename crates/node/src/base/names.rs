@@ -121,7 +121,8 @@ impl TableNames {
     }
 
     /// Returns the name that the table with this name had before the block renamed it.
-    pub(crate) fn stored_name<'n>(&'n self, name: &'n str) -> &'n str {
+    #[must_use]
+    pub fn stored_name<'n>(&'n self, name: &'n str) -> &'n str {
         self.holder(name).map_or(name, |holder| &holder.stored_name)
     }
 

@@ -143,7 +143,7 @@ pub(super) fn of_import<'w>(
     writes: impl ExactSizeIterator<Item = &'w KvWrite>,
 ) -> Option<Command> {
     let state = node.inner.shared.view.state().filter(|state| state.level >= Level::SPILLS)?;
-    let schema = state.schema(table.id).filter(|schema| schema.change.is_none())?;
+    let schema = state.schema(table.id).filter(|it| it.change.is_none() && !it.has_uniques())?;
     if writes.len() < IMPORTED_ROWS_MIN || table.to_ref().kind != RowKind::Plain {
         return None;
     }

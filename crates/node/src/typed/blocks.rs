@@ -157,8 +157,8 @@ impl BlockTables {
         })
     }
 
-    /// Gives a table a name that is free in the block. The caller needs every permission on the
-    /// table, because the grants on the new name will apply to it.
+    /// Gives a table a name that is free in the block. The caller needs every permission on both
+    /// names, because the grants on either will apply to the table.
     ///
     /// # Errors
     /// [`RequestError::TableExists`], [`RequestError::InvalidTable`], or as [`TypedTables::drop`].

@@ -178,4 +178,8 @@ fn a_restore_follows_a_table_through_a_swap() {
     run(&node, "table drop u").ok();
     run(&node, &format!("backup restore u --at {moment}")).ok();
     assert_eq!(contents(&node, "u").1, rows);
+
+    assert_fails(&run(&node, "backup restore 1 u --as other"), 4, &["has been renamed to t"]);
+    run(&node, "backup restore 1 t --by-name --as other").ok();
+    assert_eq!(contents(&node, "other").1, backed_up);
 }

@@ -108,6 +108,7 @@ impl Block<'_> {
         let table = self.statements.table_to_alter(described).await?;
         for right in [Right::Read, Right::Write] {
             self.statements.node.access().check_right_on(right, &table.name)?;
+            self.statements.node.access().check_right_on(right, to)?;
         }
         if let Some((before, target)) = described.schema.as_ref().zip(target) {
             self.redraft(view, &table, before, target).await?;

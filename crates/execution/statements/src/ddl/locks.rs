@@ -57,6 +57,14 @@ impl Statements {
                 && !holder.is_private(table.id)
                 && !matches!(action, Action::DropTables(_))
             {
+                let tables = self.node.typed_tables();
+                if manner == Manner::Alone && !tables.await_settled(table.id, Duration::ZERO).await
+                {
+                    // The lock would stop all writers until the end of another statement's rewrite.
+                    holder.locks.release_all(false).done().await;
+                    self.await_settled(table.id, request).await?;
+                    return Err(Failure::Outdated);
+                }
                 has_waited |= self.await_settled(table.id, request).await?;
             }
             if has_waited && self.is_redefined(&table, request).await? {

@@ -382,3 +382,12 @@ async fn a_copy_computes_the_values_that_no_rewrite_can() {
         select conname from pg_constraint where contype = 'u' order by 1 => one_n; t_s_key";
     script(&client, lines).await;
 }
+
+#[tokio::test]
+async fn an_identity_that_was_rolled_back_leaves_no_counter() {
+    let client = client().await;
+    begin(&client, "alter table t add m serial").await.roll_back_to(0).await;
+    let lines = "alter table t add m int generated always as identity (start with 5000000)
+        select min(m) from t => 5000000";
+    script(&client, lines).await;
+}

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use breccia_node::{Credentials, PublishOptions};
+use breccia_postgres_dialect::write::Isolation;
 use breccia_types::changes::{Event, Part, Start};
 use breccia_types::{AccessMode, Grant, RequestError, Right, TableOptions};
 use bytes::Bytes;
@@ -63,6 +64,7 @@ async fn others_see_a_swap_only_at_its_commit_and_no_request_keeps_the_old_name(
 
     let outdated = RequestError::TableDropped { id: old.id };
     assert_eq!(node.get(&old, b"1").await, Err(outdated.clone()));
+    assert_eq!(node.multi_get(&old, &["1".into(), "2".into()]).await, Err(outdated.clone()));
     assert_eq!(node.count(&old).await, Err(outdated.clone()));
     assert_eq!(node.write(&old, old.delete("1".into()), None).await, Err(outdated));
 }
@@ -108,6 +110,12 @@ async fn renames_combine_with_all_other_definitions_and_with_rollbacks() {
         begin(&client, &format!("{lines}\ncommit")).await;
         script(&client, &format!("{TABLES} => {outcome}")).await;
     }
+}
+
+#[tokio::test]
+async fn a_snapshot_has_a_table_that_its_transaction_has_renamed() {
+    let block = client().await.begin(Isolation::RepeatableRead);
+    script(&block, "alter table t rename to u\nselect sum(n) from u => 30\ncommit").await;
 }
 
 #[tokio::test]

@@ -212,7 +212,10 @@ impl LocalExecutor {
     ) -> Result<(), Refusal> {
         let is_supported = |Selection { shape, .. }: &Selection| {
             (shape.revision.is_some() || matches!(self.forms.of(shape.owner), Ok(None)))
-                && shards.clone().all(|found| found.data.check_table(shape.owner).is_ok())
+                && shards.clone().all(|found| {
+                    found.data.check_table(shape.owner).is_ok()
+                        && found.data.check_named(shape.table.to_ref()).is_ok()
+                })
         };
         selections.iter().all(is_supported).then_some(()).ok_or(Refusal::Unsupported)
     }

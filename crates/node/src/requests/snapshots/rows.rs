@@ -224,7 +224,7 @@ impl LocalExecutor {
         let validity = self
             .validity_of(&found, |locks| keys.iter().any(|it| locks.has_pending_write(table, it)));
         let reply = self.read_from(&found, read).await?;
-        found.data.check_table(table).map_err(|error| found.or_retry(error))?;
+        found.data.check_named(read.table.to_ref()).map_err(|error| found.or_retry(error))?;
         Ok((Validity { applied: found.data.written_until(), ..validity }, reply))
     }
 }

@@ -102,9 +102,8 @@ impl TransactionSnapshot {
     /// Whether a table had this name and this revision of its schema when the snapshot was taken.
     /// No other table may be read.
     #[must_use]
-    pub fn has(&self, table: &Table, revision: Option<u64>) -> bool {
-        Database::of_table(table.id).is_some()
-            || self.tables.get(&table.name) == Some(&(table.id, revision))
+    pub fn has(&self, table: TableId, name: &str, revision: Option<u64>) -> bool {
+        Database::of_table(table).is_some() || self.tables.get(name) == Some(&(table, revision))
     }
 
     /// Whether the transaction, or one that shares the snapshot, may have read any rows.

@@ -5,6 +5,7 @@
 //! `--at`.
 
 mod moment;
+mod names;
 mod plan;
 mod publish;
 mod rows;
@@ -30,6 +31,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::json;
 
+use self::names::LiveNames;
 use self::plan::{Definition, Plan, Preparation};
 use self::rows::Copied;
 use self::sender::Sender;
@@ -64,6 +66,9 @@ pub(super) struct RestoreArgs {
     backup: Option<u64>,
     /// The table. If it has been renamed since the backup, give its present name
     table: String,
+    /// Take the table that has this name in the backup, even if tables have been renamed since
+    #[arg(long)]
+    by_name: bool,
     /// Restore the table as it was at this time, such as 2026-12-01T14:02:59Z, or this long ago,
     /// such as 10m
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
@@ -156,9 +161,11 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
     if let Some(at) = args.at {
         moment::back_up_changes(server, &source, at).await?;
     }
-    source.live_table = target::identify(server, &args.table).await?;
+    let names = if args.by_name { None } else { Some(LiveNames::of(server).await?) };
+    source.live_table = names.as_ref().and_then(|names| names.identify(&args.table));
     let bar = spinner("opening the backup");
     let mut table = open_table(&source, &args.table, args.at).await?;
+    names.map_or(Ok(()), |names| names.check(&table, &args.table))?;
     let name = args.name.as_ref().unwrap_or(&args.table);
     let original = Definition {
         name: args.table.clone(),

@@ -6,7 +6,7 @@ use breccia_command::client::Server;
 use breccia_command::exit::{Exit, Failure};
 use breccia_transfer::index::definitions;
 use breccia_transfer::table::{existing, fixed_columns, set_columns};
-use breccia_types::{ClusterId, RequestError, TableId, TableKind, TableOptions};
+use breccia_types::{RequestError, TableKind, TableOptions};
 use futures::TryStreamExt;
 
 use super::plan::{Definition, Existing, Plan, Preparation};
@@ -26,17 +26,6 @@ pub(super) async fn inspect(server: &Server, name: &str) -> Result<Option<Existi
     };
     let definition = Definition { name: name.to_owned(), options, service, is_typed: false };
     Ok(Some(Existing { definition, is_empty }))
-}
-
-/// Returns the cluster and the id of the table with this name, if it exists and the user may know.
-pub(super) async fn identify(
-    server: &Server,
-    name: &str,
-) -> Result<Option<(ClusterId, TableId)>, Failure> {
-    let tables = server.ask(server.tables()).await?;
-    let Some(table) = tables.iter().find(|table| table.name == name) else { return Ok(None) };
-    let cluster = server.ask(server.nodes()).await?.cluster;
-    Ok(ClusterId::parse(&cluster).map(|cluster| (cluster, table.id)))
 }
 
 /// Rejects a user who could drop the table, for example, but could not finish the restore.

@@ -146,6 +146,24 @@ impl Changing<'_, '_, '_> {
         Ok(MetaReply::Done)
     }
 
+    /// Deletes the counters that a discarded copy has left for the columns that this one adds.
+    pub(super) fn reset_added_counters(
+        &mut self,
+        original: TableId,
+        copy: TableId,
+    ) -> Result<(), MetaError> {
+        let draft = self.rules.wanted.drafts.get(&original).cloned();
+        let before = draft.or(self.records.schema_rule(original)?);
+        let Some((before, after)) = before.zip(self.records.schema_rule(copy)?) else {
+            return Ok(());
+        };
+        let mut added = Schema::clone(&after.schema);
+        added.columns.retain_mut(|column| {
+            column.identity.take().is_some() && before.schema.column_with_id(column.id).is_none()
+        });
+        if added.columns.is_empty() { Ok(()) } else { self.prune_counters(copy, &added) }
+    }
+
     /// Deletes the counters of columns that are no longer identities.
     pub(super) fn prune_counters(
         &mut self,

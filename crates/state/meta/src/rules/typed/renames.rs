@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history;
 use super::migrations::Migration;
-use crate::rules::{Changing, PreviousTable};
+use crate::rules::{Changing, PreviousTable, drop_previous};
 use crate::{MetaError, MetaRefusal, MetaReply, refused, users};
 
 /// A live table that a migration renames.
@@ -66,6 +66,8 @@ impl Changing<'_, '_, '_> {
             self.rules.switch(from, self.now);
         }
         for (name, table, previous) in moving {
+            // An interrupted drop can leave one behind.
+            drop_previous(self.records, name)?;
             if let Some(table) = table {
                 let table = self.renamed(table, name, "")?;
                 self.records.put_table(&table);

@@ -128,6 +128,7 @@ impl Changing<'_, '_, '_> {
             self.stage_like(&Table { name: name.to_owned(), ..table }, schema, partition)?;
         if let MetaReply::Table { table } = &reply {
             self.rules.typed.private.insert(table.id, record);
+            self.reset_added_counters(original, table.id)?;
         }
         Ok(reply)
     }
@@ -208,6 +209,9 @@ impl Changing<'_, '_, '_> {
         };
         self.rename_rule(name, &copy)?;
         let live = self.records.table(name)?;
+        if live.is_none() {
+            drop_previous(self.records, name)?;
+        }
         self.adopt(&PrivateRecord { name: name.to_owned(), ..record }, copy, live).map(drop)
     }
 }
