@@ -48,7 +48,7 @@ pub enum RequestError {
         name: String,
     },
     /// The table is a system table, which cannot be dropped.
-    #[error("table {name:?} is a system table and cannot be dropped")]
+    #[error("table {name:?} is a system table and cannot be dropped or renamed")]
     TableProtected {
         /// The name of the table.
         name: String,

@@ -6,10 +6,12 @@ use breccia_client::{Column, ColumnType, Table, TableKind, TableOptions};
 use breccia_command::client::Server;
 use breccia_command::exit::Failure;
 use breccia_files::Input;
+use breccia_schema::{Check, quote_identifier};
 use breccia_transfer::exported::definition::Definition;
 use breccia_transfer::index::definitions::{self, IndexDefinition};
 use breccia_transfer::replace;
 use breccia_transfer::table::fixed_columns;
+use serde_json::Value;
 
 use super::replacement::read_summary;
 use super::table::{self, RowForm, merge_columns};
@@ -24,6 +26,8 @@ pub(super) struct Creation {
     export: Option<Definition>,
     /// The indexes to create once the rows are written.
     pub(super) indexes: Vec<IndexDefinition>,
+    /// The checks that the exported rows may violate, which are also added afterward.
+    unvalidated: Vec<Check>,
 }
 
 impl Creation {
@@ -40,13 +44,27 @@ impl Creation {
             [] => table::to_create(name, existing, form)?,
             exports => to_create(server, name, existing, exports).await?,
         };
-        let export = exports.into_iter().next();
+        let mut export = exports.into_iter().next();
         let indexes = export.as_ref().map_or(listed, |export| export.indexes.clone());
         if options.is_none() {
             definitions::report_missing(server, name, &indexes).await;
             return Ok(Self::default());
         }
-        Ok(Self { options, export, indexes })
+        let typed = export.as_mut().and_then(|export| export.typed.as_mut());
+        let unvalidated = typed.map_or(Ok(Vec::new()), take_unvalidated)?;
+        Ok(Self { options, export, indexes, unvalidated })
+    }
+
+    /// Adds the checks that the table was created without, if it has been kept.
+    pub(super) async fn add_checks(&self, server: &Server, name: &str) -> Result<(), Failure> {
+        for Check { name: check, sql, .. } in &self.unvalidated {
+            let [table, check] = [name, check].map(quote_identifier);
+            let statement = format!(
+                "alter table if exists {table} add constraint {check} check ({sql}) not valid"
+            );
+            server.ask(server.execute(statement)).await?;
+        }
+        Ok(())
     }
 
     /// Whether the table gets the definition of an export, which its rows must not change.
@@ -84,6 +102,15 @@ impl Creation {
         }
         Ok(staged)
     }
+}
+
+/// Removes the checks that are `not valid` from the exported definition of a typed table.
+fn take_unvalidated(typed: &mut Value) -> Result<Vec<Check>, Failure> {
+    let checks = typed.pointer_mut("/schema/checks").and_then(Value::as_array_mut);
+    let is_unvalidated = |check: &mut Value| check.get("is_not_valid") == Some(&Value::Bool(true));
+    let taken = checks.into_iter().flat_map(|all| all.extract_if(.., is_unvalidated));
+    serde_json::from_value(taken.collect())
+        .map_err(|error| Failure::fix(format!("the export has an unreadable check: {error}")))
 }
 
 /// Returns the definition in the file `_SUCCESS` of a part, which is the only place for it in CSV.

@@ -372,7 +372,9 @@ impl Import {
             let staged = creation.stage(server, &name, replacement.discard).await?;
             let loading = replacement.load(server, &staged, &load_name, rows, &bar, allowed);
             let loaded = until_signal(loading).await.map(|report| report.after(started.elapsed()));
-            return replacement.finish(server, &staged, loaded, &creation.indexes).await;
+            let report = replacement.finish(server, &staged, loaded, &creation.indexes).await?;
+            creation.add_checks(server, &name).await?;
+            return Ok(report);
         }
         let rows = match rows.await.context(NOTHING)? {
             ControlFlow::Continue(rows) => rows,
@@ -397,6 +399,7 @@ impl Import {
             send::declare(server, &report, columns, key).await?;
         }
         if is_kept(&report) {
+            creation.add_checks(server, &name).await?;
             definitions::restore(server, &name, &creation.indexes).await;
         }
         // The publisher of a copy may not see the exit code of each loader.

@@ -26,7 +26,7 @@ impl Import {
         let key = Vec::from_iter(keys.iter().flat_map(Keys::primary_key).flatten());
         let is_new = existing(server, &name).await?.is_none();
         if is_new {
-            self.create_typed(&sources, &key, server).await.context(NOTHING)?;
+            self.create_typed(&sources, &key, server).await?;
         }
         let Some(typed) = server.ask_if_permitted(server.table_schema(&name)).await? else {
             let message = format!(
@@ -60,9 +60,10 @@ impl Import {
             while rows.next()?.is_some() {}
             Ok(rows)
         });
-        let rows = reading.await.context(THREAD_FAILED)??;
+        let rows = reading.await.context(THREAD_FAILED)?.context(NOTHING)?;
         bar.finish_and_clear();
-        let schema = schema_of(&self.table, columns_of(rows.as_ref())?, key)?;
+        let schema = columns_of(rows.as_ref()).and_then(|it| schema_of(&self.table, it, key));
+        let schema = schema.context(NOTHING)?;
         let kind = if self.version.is_some() { TableKind::Versioned } else { TableKind::Plain };
         let options =
             TableOptions { kind, partition: schema.default_partition(), ..TableOptions::default() };

@@ -179,6 +179,7 @@ impl Retyping {
 
     fn unsupported(&self) -> Error {
         let what = format!("converting this {} to {} in place", self.old.ty, self.new.ty);
-        Error::unsupported(what).with_column(&self.new.name)
+        let hint = "Run the statement in a transaction, which copies the table.";
+        Error::unsupported(what).with_column(&self.new.name).with_hint(hint)
     }
 }

@@ -154,3 +154,18 @@ fn an_import_creates_a_typed_table_or_nothing() {
     node.run(&["table", "create", "untyped"]).ok();
     assert!(import("untyped", shops, "{id}").err.contains("set (typed = true)"));
 }
+
+#[test]
+fn an_export_restores_the_rows_that_precede_an_unvalidated_check() {
+    let (folder, node) = Node::alone();
+    write(&node, "create table t as select -1 as n");
+    write(&node, "alter table t add constraint positive check (n > 0) not valid");
+    let place = folder.path().join("export").display().to_string();
+    node.run(&["export", "t", "--to", &place]).ok();
+    node.run(&["import", "u", &place]).ok();
+    node.run(&["import", "v", &place, "--replace"]).ok();
+    assert_eq!(select(&node, "select n from u union all select n from v"), "n\n-1\n-1\n");
+    let checks =
+        "select count(*) from pg_constraint where conname = 'positive' and not convalidated";
+    assert_eq!(select(&node, checks), "count\n3\n");
+}

@@ -6,8 +6,10 @@ use std::time::Duration;
 use breccia_node::passes::Started;
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::ddl::SchemaChange;
+use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::{Error, SqlState, quote_identifier};
 use breccia_schema::{Key, Schema};
+use breccia_types::lock::TableMode;
 use breccia_types::table::live_name;
 use breccia_types::{Right, Table, TableId};
 
@@ -53,7 +55,10 @@ impl Statements {
             return Err(error.with_hint(format!("Run VACUUM FULL {name} first.")).into());
         }
         let table = self.table_to_alter(&change.table).await?;
-        self.pack(&table, Request { pass: None, ..request }).await?;
+        let request = Request { pass: None, ..request };
+        if let Some(started) = self.start_packing(&table, None, request).await? {
+            self.await_started(started, request).await?;
+        }
         Err(Failure::Outdated)
     }
 
@@ -68,7 +73,8 @@ impl Statements {
         if let Key::Template { name, .. } = &mut schema.key {
             *name = key_name;
         }
-        self.change_schema(&table, None, schema, request).await
+        let started = self.node.passes().start_change(&table, None, schema, request.pass).await?;
+        self.await_started(started, request).await
     }
 
     /// Rewrites the rows of typed tables, which removes the values of dropped columns. Without a list,
@@ -85,17 +91,35 @@ impl Statements {
             };
             let is_implied = listed.is_empty() && live_name(&table.name).is_none() && is_managed();
             if is_implied || listed.contains(&table.id) {
-                self.pack(&table, request).await?;
+                let holder = self.begin(Isolation::ReadCommitted, request.account);
+                let starting = self.start_packing(&table, Some(&holder), request).await;
+                holder.locks.release_all(false).done().await;
+                if let Some(started) = starting? {
+                    self.await_started(started, request).await?;
+                }
             }
         }
         self.sql.forget_statistics(listed);
         Ok(())
     }
 
-    async fn pack(&self, table: &Table, request: Request<'_>) -> Result<(), Failure> {
+    /// With a `holder` for the table's lock, this first waits for its writers. Returns `None` if the
+    /// table is untyped.
+    async fn start_packing(
+        &self,
+        table: &Table,
+        holder: Option<&Transaction>,
+        request: Request<'_>,
+    ) -> Result<Option<Started>, Failure> {
         self.await_settled(table.id, request).await?;
-        let Some(schema) = self.node.catalog().schema_of(table.id) else { return Ok(()) };
-        self.change_schema(table, Some(schema.revision), schema.packing()?, request).await
+        if let Some(holder) = holder.filter(|_| self.node.catalog().schema_of(table.id).is_some()) {
+            self.node.access().check_right_on(Right::Manage, &table.name)?;
+            self.lock_for_use(holder, table, TableMode::AccessExclusive, request).await?;
+        }
+        let Some(schema) = self.node.catalog().schema_of(table.id) else { return Ok(None) };
+        let passes = self.node.passes();
+        let from = Some(schema.revision);
+        Ok(Some(passes.start_change(table, from, schema.packing()?, request.pass).await?))
     }
 
     pub(super) async fn set_feed(
@@ -119,17 +143,6 @@ impl Statements {
             return Err(Failure::Outdated);
         }
         Ok(table)
-    }
-
-    async fn change_schema(
-        &self,
-        table: &Table,
-        from: Option<u64>,
-        to: Schema,
-        request: Request<'_>,
-    ) -> Result<(), Failure> {
-        let started = self.node.passes().start_change(table, from, to, request.pass).await?;
-        self.await_started(started, request).await
     }
 
     async fn await_started(&self, started: Started, request: Request<'_>) -> Result<(), Failure> {

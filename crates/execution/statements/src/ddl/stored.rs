@@ -89,7 +89,8 @@ impl Statements {
         if stored.table.options.kind == TableKind::Versioned {
             let what = "changing the keys or computing a column of a versioned table";
             let hint = format!(
-                "To change the shard key, load a copy from `breccia table stage {name} --partition RULE`."
+                "Add a column and update it. To change the shard key, load a copy from \
+                 `breccia table stage {name} --partition RULE`."
             );
             return Err(Error::unsupported(what).with_hint(hint).into());
         }

@@ -28,6 +28,9 @@ async fn a_table_keeps_its_rows_and_the_names_of_its_parts() {
         update u set m = 7 where n = 20 => UPDATE 1
         select id from u where m = 7 => 2
         select relname from pg_class where relnamespace = 2200 and relname !~ 'redis' order by 1 => t_id_seq; t_m_idx; t_n_key; t_pkey; u
+        create table t (id serial)
+        select pg_get_serial_sequence('t', 'id') => public.t_id_seq1
+        drop table t
         alter sequence t_id_seq rename to u_id_seq
         alter table t_pkey rename to u_pkey
         create table t (id serial primary key)

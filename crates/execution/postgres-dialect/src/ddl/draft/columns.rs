@@ -37,6 +37,7 @@ impl Draft<'_, '_> {
             Some(Filler::Identity(identity)) => {
                 check_start(column.ty, identity.start)?;
                 column.identity = Some(identity);
+                column.sequence = self.other_sequence_name(&column.name);
                 column.is_not_null = true;
                 varies = true;
             }

@@ -6,7 +6,7 @@ use breccia_schema::{Alteration, Identity, IdentityKind};
 use super::Draft;
 use crate::catalog::{Relation, relation_named};
 use crate::ddl::identities::{can_become_identity, check_start};
-use crate::ddl::names::duplicate_relation;
+use crate::ddl::names::{duplicate_relation, object_name, unused_name};
 use crate::ddl::renames::sequence_name;
 use crate::syntax::ast::Name;
 use crate::syntax::ddl::tree::Clause;
@@ -36,6 +36,13 @@ impl Draft<'_, '_> {
         let message = format!("{}, skipping", no_identity(name));
         self.planner.notices.push(Error::new(SqlState::SUCCESSFUL_COMPLETION, message));
         Ok(())
+    }
+
+    /// Returns a free name for the sequence of a new column, if the derived one is taken.
+    pub(super) fn other_sequence_name(&self, column: &str) -> Option<String> {
+        let is_taken = |name: &str| self.planner.has_relation(name);
+        is_taken(&object_name(self.table, column, "seq"))
+            .then(|| unused_name(self.table, column, "seq", &is_taken))
     }
 
     fn add_identity(

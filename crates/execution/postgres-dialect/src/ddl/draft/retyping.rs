@@ -53,7 +53,11 @@ impl Draft<'_, '_> {
         let given = values.ty;
         if !stored::is_assignable(given, ty) {
             let message = format!("column \"{name}\" needs an explicit cast to type {ty}");
-            let hint = format!("Add USING {}::{}.", quote_identifier(name), ty.format(modifier));
+            let target = ty.format(modifier);
+            let hint = match using {
+                Some(_) => format!("Cast the result of USING to {target}."),
+                None => format!("Add USING {}::{target}.", quote_identifier(name)),
+            };
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint(hint));
         }
         let needs_zone = from != ty && [from.scalar, ty.scalar].contains(&Scalar::Timestamptz);

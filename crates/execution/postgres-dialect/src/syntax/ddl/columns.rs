@@ -157,7 +157,10 @@ fn rule(parser: &mut Parser<'_>, column: Option<&str>) -> Result<Rule> {
     for default in ["not deferrable", "initially immediate", "enforced"] {
         parser.eat(default);
     }
-    reject(parser, "", "deferrable,initially deferred,no inherit,not enforced,not valid")?;
+    if parser.eat("not valid") {
+        return Err(parser.unsupported("NOT VALID for this kind of constraint"));
+    }
+    reject(parser, "", "deferrable,initially deferred,no inherit,not enforced")?;
     Ok(rule)
 }
 
