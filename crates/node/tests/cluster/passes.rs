@@ -193,6 +193,8 @@ async fn a_rewrite_waits_for_disk_space_and_continues_after_a_restart() {
     create_index(&node, "price").await;
     assert_eq!(checked_rows(&node).await, 600);
     let before = sum(&node, "price").await;
+    // Only the rewrite of a table with a feed must be completed.
+    node.feeds().set_retention("offers", Some(Duration::from_hours(1))).await.expect("starts");
     node.shutdown().await;
     drop(node);
 
@@ -212,6 +214,24 @@ async fn a_rewrite_waits_for_disk_space_and_continues_after_a_restart() {
     assert_eq!(ended(&node, id).await.end, Some(PassEnd::Done));
     assert_eq!(sum(&node, "cost").await, before);
     assert_eq!(checked_rows(&node).await, 600);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rewrite_that_only_packs_rows_can_be_canceled() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let config = || NodeConfig { shards: Some(1), ..single(directory.path()) };
+    let node = open_again(config).await;
+    create_typed_offers(&node, 300).await;
+    let before = sum(&node, "price").await;
+    node.shutdown().await;
+    drop(node);
+
+    let node = open_again(|| NodeConfig { disk_reserve_bytes: Some(1 << 60), ..config() }).await;
+    let id = rewrite(&node).await;
+    node.passes().cancel(id).await.expect("cancels");
+    assert_eq!(ended(&node, id).await.end, Some(PassEnd::Canceled));
+    assert_eq!(sum(&node, "cost").await, before);
     node.shutdown().await;
 }
 

@@ -185,7 +185,11 @@ fn a_sequence_name_that_two_tables_share_is_rejected() {
     tables.run("create table cart_item (id serial)").unwrap();
     tables.plan("alter sequence cart_item_id_seq restart").unwrap();
     tables.run("create table cart (item_id serial)").unwrap();
-    let error = tables.run("alter sequence cart_item_id_seq restart").unwrap_err();
+    tables.plan("alter sequence cart_item_id_seq1 restart").unwrap();
+    tables.run("create table shelf_item (id serial)").unwrap();
+    tables.run("create table shelf (n serial)").unwrap();
+    tables.run("alter table shelf rename n to item_id").unwrap();
+    let error = tables.run("alter sequence shelf_item_id_seq restart").unwrap_err();
     assert_eq!(error.state(), SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
 }
 
