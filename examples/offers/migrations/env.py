@@ -13,5 +13,6 @@ with connect().connect() as connection:
         # Autogenerate would otherwise drop the cluster's other tables, such as `redis`.
         include_name=lambda name, kind, _: kind != "table" or name in Base.metadata.tables,
     )
-    context.run_migrations()
+    with context.begin_transaction():
+        context.run_migrations()
 connection.engine.dispose()

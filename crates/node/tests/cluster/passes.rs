@@ -213,7 +213,8 @@ async fn a_rewrite_waits_for_disk_space_and_continues_after_a_restart() {
     let node = open_again(config).await;
     assert_eq!(ended(&node, id).await.end, Some(PassEnd::Done));
     assert_eq!(sum(&node, "cost").await, before);
-    assert_eq!(checked_rows(&node).await, 600);
+    // Each row now also has one change in the feed.
+    assert_eq!(checked_rows(&node).await, 900);
     node.shutdown().await;
 }
 
