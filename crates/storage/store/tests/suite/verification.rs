@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use breccia_store::{Bounds, Durability, Engine, RocksEngine, ShardBatch, ShardEngine, StoreError};
 use tempfile::TempDir;
 
-use crate::bed::{SHARD, open, raw, stored};
+use crate::bed::{SHARD, open, options, raw, stored};
 
 /// A shard with one file, which is large enough for its filter to have several partitions.
 struct Fixture {
@@ -135,7 +135,17 @@ fn damage_is_found_in_an_export_whose_manifest_matches_it() {
     assert!(matches!(&result, Err(StoreError::BadExport { file, .. }) if is_rejected(file)));
 }
 
-fn wait_until(what: &str, is_so: impl Fn() -> bool) {
+/// The thread that records damage can keep a database open for a moment after its engine is dropped.
+fn open_once_closed(path: &Path) -> RocksEngine {
+    let mut opened = None;
+    wait_until("the database is closed", || {
+        let result = RocksEngine::open(path, &options(), Arc::default());
+        !matches!(opened.insert(result), Err(StoreError::InUse { .. }))
+    });
+    opened.expect("was tried").expect("opens")
+}
+
+fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !is_so() {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
@@ -181,7 +191,7 @@ fn damage_that_a_manual_compaction_finds_is_remembered_until_the_shard_is_replac
     let found = damage(&engine).expect("the damage is found");
     drop(engine);
 
-    let engine = open(&path);
+    let engine = open_once_closed(&path);
     assert_eq!(damage(&engine), Some(found));
     engine.remove_shard(SHARD).expect("removes");
     assert_eq!(damage(&engine), None);
