@@ -39,6 +39,7 @@ pub fn parse(bytes: &[u8], ty: Type, context: &Context) -> Result<Value> {
         | Scalar::Bpchar
         | Scalar::Name
         | Scalar::Unknown
+        | Scalar::Enum(_)
         | Scalar::Json => return text::parse(text::utf8(bytes)?, ty, context),
         Scalar::Jsonb => {
             let json = bytes.strip_prefix(&[JSONB_VERSION]).ok_or_else(|| invalid(ty))?;

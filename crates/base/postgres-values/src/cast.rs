@@ -31,6 +31,9 @@ pub fn coercion(from: Type, to: Type) -> Option<Coercion> {
     {
         return coercion(element, to.scalar.into());
     }
+    if to == Type::OID_VECTOR && from.is_array && is_oid(from.scalar.into()) {
+        return Some(Coercion::Explicit);
+    }
     // Every type converts to and from strings through its text form.
     scalar_coercion(from, to)
         .or(is_string(to).then_some(Coercion::Assignment))
@@ -58,6 +61,9 @@ fn scalar_coercion(from: Type, to: Type) -> Option<Coercion> {
         (_, Oid) if from.is_object() => Some(Implicit),
         (_, Int4 | Int8) if is_oid(from) => Some(Assignment),
         (Text | Varchar | Bpchar, Char) => Some(Assignment),
+        (Scalar::Regproc, Scalar::Regprocedure) | (Scalar::Regprocedure, Scalar::Regproc) => {
+            Some(Implicit)
+        }
         (Bool | Char, Int4)
         | (Int4, Bool | Char)
         | (Bytea, Int2 | Int4 | Int8)
@@ -74,10 +80,8 @@ pub fn cast(value: Value, from: Type, to: Type, context: &Context) -> Result<Val
     if from == to || value.is_null() {
         return Ok(value);
     }
-    if to.is_array
-        && let Some(element) = from.element()
-    {
-        return map_items(&value, &|item| cast(item, element, to.scalar.into(), context));
+    if let Some((element, target)) = from.element().zip(to.element()) {
+        return map_items(&value, &|item| cast(item, element, target, context));
     }
     if is_string(to) {
         return to_string(value, from, to, context);

@@ -21,7 +21,7 @@ pub fn compare(left: &Value, right: &Value, ty: Type) -> Ordering {
         (Value::Text(a), Value::Text(b)) => match ty.scalar {
             Scalar::Bpchar => a.trim_end_matches(' ').cmp(b.trim_end_matches(' ')),
             Scalar::Char => char_code(a).cmp(&char_code(b)),
-            Scalar::Jsonb => key(left, ty).cmp(&key(right, ty)),
+            Scalar::Jsonb | Scalar::Enum(_) => key(left, ty).cmp(&key(right, ty)),
             _ => a.cmp(b),
         },
         (Value::Bytes(a), Value::Bytes(b)) => a.cmp(b),
@@ -51,6 +51,7 @@ pub fn key(value: &Value, ty: Type) -> Vec<u8> {
 /// No key is a prefix of another key of its type, so keys can be concatenated, or inverted for a
 /// descending order. All integer types have the same keys, and so have both types of floats.
 /// Unique constraints store digests of these bytes, so the keys of a column's type must not change.
+/// Those of an enum do when it gets a label, so such a digest uses the label's key instead.
 pub fn write_key(value: &Value, ty: Type, out: &mut Vec<u8>) {
     out.push(if value.is_null() { NULL } else { PRESENT });
     match value {
@@ -67,6 +68,10 @@ pub fn write_key(value: &Value, ty: Type, out: &mut Vec<u8>) {
             Scalar::Bpchar => write_bytes(text.trim_end_matches(' ').as_bytes(), out),
             Scalar::Char => out.push(char_code(text)),
             Scalar::Jsonb => json::write_key(text, out),
+            Scalar::Enum(reference) => {
+                let position = reference.get().position(text).unwrap_or(usize::MAX);
+                out.extend_from_slice(&(position as u64).to_be_bytes());
+            }
             _ => write_bytes(text.as_bytes(), out),
         },
         Value::Bytes(bytes) => write_bytes(bytes, out),

@@ -38,6 +38,8 @@ pub enum Pattern {
     AnyArray,
     /// An [`Pattern::AnyElement`] that is not an array.
     AnyNonArray,
+    /// An [`Pattern::AnyElement`] that is an enum.
+    AnyEnum,
     /// The common type to which all such arguments are cast.
     AnyCompatible,
     /// An array of [`Pattern::AnyCompatible`].
@@ -193,6 +195,18 @@ pub struct Context {
     pub statement_time: Timestamp,
     /// The setting `extra_float_digits`. Above 0, floats are written without loss.
     pub extra_float_digits: i8,
+    /// The setting `IntervalStyle`.
+    pub interval_style: IntervalStyle,
+}
+
+/// The text forms of intervals.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IntervalStyle {
+    /// `1 year 2 mons 03:00:00`.
+    #[default]
+    Postgres,
+    /// `P1Y2MT3H`.
+    Iso8601,
 }
 
 impl Default for Context {
@@ -202,6 +216,7 @@ impl Default for Context {
             transaction_time: Timestamp::default(),
             statement_time: Timestamp::default(),
             extra_float_digits: 1,
+            interval_style: IntervalStyle::default(),
         }
     }
 }

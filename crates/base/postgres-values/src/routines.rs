@@ -17,7 +17,7 @@ const FAMILIES: &[&[Family]] = &[
 ];
 
 const LISTS: &[&[&[Routine]]] = &[
-    &[comparisons::ROUTINES, numbers::ranges::ROUTINES, uuid::ROUTINES],
+    &[comparisons::ROUTINES, crate::enums::ROUTINES, numbers::ranges::ROUTINES, uuid::ROUTINES],
     arrays::ROUTINES,
     datetime::ROUTINES,
     json::ROUTINES,

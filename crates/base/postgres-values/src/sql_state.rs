@@ -39,6 +39,7 @@ impl SqlState {
     pub const CONNECTION_FAILURE: Self = Self(*b"08006");
     pub const PROTOCOL_VIOLATION: Self = Self(*b"08P01");
     pub const FEATURE_NOT_SUPPORTED: Self = Self(*b"0A000");
+    pub const INVALID_GRANT_OPERATION: Self = Self(*b"0LP01");
     pub const CARDINALITY_VIOLATION: Self = Self(*b"21000");
     pub const DATA_EXCEPTION: Self = Self(*b"22000");
     pub const STRING_DATA_RIGHT_TRUNCATION: Self = Self(*b"22001");
@@ -47,6 +48,7 @@ impl SqlState {
     pub const INVALID_DATETIME_FORMAT: Self = Self(*b"22007");
     pub const DATETIME_FIELD_OVERFLOW: Self = Self(*b"22008");
     pub const INVALID_TIME_ZONE_DISPLACEMENT_VALUE: Self = Self(*b"22009");
+    pub const SEQUENCE_GENERATOR_LIMIT_EXCEEDED: Self = Self(*b"2200H");
     pub const SUBSTRING_ERROR: Self = Self(*b"22011");
     pub const DIVISION_BY_ZERO: Self = Self(*b"22012");
     pub const INVALID_PRECEDING_OR_FOLLOWING_SIZE: Self = Self(*b"22013");
@@ -68,7 +70,9 @@ impl SqlState {
     pub const BAD_COPY_FILE_FORMAT: Self = Self(*b"22P04");
     pub const UNTRANSLATABLE_CHARACTER: Self = Self(*b"22P05");
     pub const INTEGRITY_CONSTRAINT_VIOLATION: Self = Self(*b"23000");
+    pub const RESTRICT_VIOLATION: Self = Self(*b"23001");
     pub const NOT_NULL_VIOLATION: Self = Self(*b"23502");
+    pub const FOREIGN_KEY_VIOLATION: Self = Self(*b"23503");
     pub const UNIQUE_VIOLATION: Self = Self(*b"23505");
     pub const CHECK_VIOLATION: Self = Self(*b"23514");
     pub const ACTIVE_SQL_TRANSACTION: Self = Self(*b"25001");
@@ -91,6 +95,7 @@ impl SqlState {
     pub const INSUFFICIENT_PRIVILEGE: Self = Self(*b"42501");
     pub const SYNTAX_ERROR: Self = Self(*b"42601");
     pub const INVALID_NAME: Self = Self(*b"42602");
+    pub const INVALID_COLUMN_DEFINITION: Self = Self(*b"42611");
     pub const NAME_TOO_LONG: Self = Self(*b"42622");
     pub const DUPLICATE_COLUMN: Self = Self(*b"42701");
     pub const AMBIGUOUS_COLUMN: Self = Self(*b"42702");
@@ -102,17 +107,22 @@ impl SqlState {
     pub const GROUPING_ERROR: Self = Self(*b"42803");
     pub const DATATYPE_MISMATCH: Self = Self(*b"42804");
     pub const WRONG_OBJECT_TYPE: Self = Self(*b"42809");
+    pub const INVALID_FOREIGN_KEY: Self = Self(*b"42830");
     pub const CANNOT_COERCE: Self = Self(*b"42846");
     pub const UNDEFINED_FUNCTION: Self = Self(*b"42883");
     pub const GENERATED_ALWAYS: Self = Self(*b"428C9");
+    pub const RESERVED_NAME: Self = Self(*b"42939");
     pub const UNDEFINED_TABLE: Self = Self(*b"42P01");
     pub const UNDEFINED_PARAMETER: Self = Self(*b"42P02");
     pub const DUPLICATE_CURSOR: Self = Self(*b"42P03");
+    pub const DUPLICATE_DATABASE: Self = Self(*b"42P04");
     pub const DUPLICATE_PREPARED_STATEMENT: Self = Self(*b"42P05");
+    pub const DUPLICATE_SCHEMA: Self = Self(*b"42P06");
     pub const DUPLICATE_TABLE: Self = Self(*b"42P07");
     pub const AMBIGUOUS_PARAMETER: Self = Self(*b"42P08");
     pub const INVALID_COLUMN_REFERENCE: Self = Self(*b"42P10");
     pub const INVALID_TABLE_DEFINITION: Self = Self(*b"42P16");
+    pub const INVALID_OBJECT_DEFINITION: Self = Self(*b"42P17");
     pub const INDETERMINATE_DATATYPE: Self = Self(*b"42P18");
     pub const INVALID_RECURSION: Self = Self(*b"42P19");
     pub const WINDOWING_ERROR: Self = Self(*b"42P20");

@@ -40,6 +40,7 @@ pub fn parse(text: &str, ty: Type, context: &Context) -> Result<Value> {
         Scalar::Numeric => Numeric::parse(text).map(Value::Numeric),
         Scalar::Bytea => Ok(Value::Bytes(bytes::parse(text)?.into())),
         Scalar::Uuid => uuid::parse(text).map(Value::Uuid).ok_or_else(invalid),
+        Scalar::Enum(reference) => reference.get().parse(text),
         Scalar::Json | Scalar::Jsonb => json::parse(text, ty),
         _ if ty.is_datetime() => datetime::parse_text(text, ty, context),
         _ if ty.is_object() => match integers::parse_oid(text, ty) {

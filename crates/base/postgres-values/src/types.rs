@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Modifier, Pattern};
+use crate::{Enum, EnumRef, Modifier, Pattern, quote_identifier};
 
 /// A scalar type, or a one-dimensional array of it. `Display` gives the name in SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -31,6 +31,8 @@ macro_rules! scalars {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         pub enum Scalar {
             $(#[doc = concat!("`", $name, "`.")] $variant,)*
+            /// A type that a user has defined as an enum.
+            Enum(EnumRef),
         }
 
         impl Scalar {
@@ -46,6 +48,14 @@ macro_rules! scalars {
                         length: $length,
                         category: $category,
                     },)*
+                    Self::Enum(_) => &Entry {
+                        name: "anyenum",
+                        array_name: "anyarray",
+                        oid: 3500,
+                        array_oid: 2277,
+                        length: 4,
+                        category: 'E',
+                    },
                 }
             }
         }
@@ -101,6 +111,7 @@ scalars! {
     Lsn          LSN          "pg_lsn"       3220 3221,  8 'U';
     Inet         INET         "inet"          869 1041, -1 'I';
     AnyArray     ANY_ARRAY    "anyarray"     2277    0, -1 'P';
+    Regprocedure REGPROCEDURE "regprocedure" 2202 2207,  4 'N';
 }
 
 impl Type {
@@ -123,7 +134,17 @@ impl Type {
         }
     }
 
-    /// Every type, including the arrays.
+    /// The definition of an enum, or of the elements of an array of enums.
+    pub fn enumeration(self) -> Option<&'static Enum> {
+        if let Scalar::Enum(reference) = self.scalar { Some(reference.get()) } else { None }
+    }
+
+    /// Whether the type is an enum. Arrays do not count.
+    pub const fn is_enum(self) -> bool {
+        matches!(self, Self { scalar: Scalar::Enum(_), is_array: false })
+    }
+
+    /// Every built-in type, including the arrays.
     pub fn all() -> impl Iterator<Item = Self> {
         let scalars = Scalar::ALL.iter().copied().map(Self::of);
         scalars.clone().chain(scalars.map(Self::array).filter(|ty| ty.oid() != 0))
@@ -141,6 +162,9 @@ impl Type {
 
     /// The OID, or 0 for an array type that PostgreSQL lacks, such as `void[]`.
     pub fn oid(self) -> u32 {
+        if let Some(own) = self.enumeration() {
+            return own.oid.saturating_add(self.is_array.into());
+        }
         let entry = self.scalar.entry();
         if self.is_array { entry.array_oid } else { entry.oid }
     }
@@ -193,7 +217,12 @@ impl Type {
     pub fn is_object(self) -> bool {
         matches!(
             self,
-            Self::REGCLASS | Self::REGTYPE | Self::REGPROC | Self::REGNAMESPACE | Self::REGROLE
+            Self::REGCLASS
+                | Self::REGTYPE
+                | Self::REGPROC
+                | Self::REGPROCEDURE
+                | Self::REGNAMESPACE
+                | Self::REGROLE
         )
     }
 
@@ -221,6 +250,9 @@ impl Type {
     }
 
     fn sql_name(self, arguments: &str) -> String {
+        if let Some(own) = self.enumeration() {
+            return [&quote_identifier(&own.name), self.brackets()].concat();
+        }
         let name = match self.scalar {
             Scalar::Bool => "boolean",
             Scalar::Int2 => "smallint",

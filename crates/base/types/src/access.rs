@@ -2,6 +2,7 @@
 
 mod denial;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -10,9 +11,10 @@ use serde::{Deserialize, Serialize};
 pub use self::denial::Denial;
 use crate::digest::SecretDigest;
 use crate::error::RequestError;
-use crate::limits::{ENDED_SESSIONS_MAX, GRANTS_MAX, TOKENS_MAX, USER_NAME_BYTES_MAX};
+use crate::limits::{ENDED_SESSIONS_MAX, GRANTS_MAX, TOKENS_MAX, USER_NAME_BYTES_MAX, USERS_MAX};
 use crate::redis::{Database, RedisRules};
 use crate::reduce::KeyRange;
+use crate::sql_name::{SqlName, is_namespace, is_qualified};
 use crate::table::{REDIS_TABLE, live_name};
 use crate::time::Timestamp;
 
@@ -112,6 +114,15 @@ pub struct User {
     /// Whether the user is disabled. A disabled user is signed out and cannot sign in.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_disabled: bool,
+    /// The users whose permissions this user has too, including those of their own groups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    /// The permissions of those groups, which are computed and not stored.
+    #[serde(skip)]
+    pub inherited: Vec<Grant>,
+    /// The settings with which the user's PostgreSQL connections start.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, String>,
 }
 
 /// An idempotent change to a user.
@@ -158,6 +169,33 @@ pub enum UserChange {
         /// Whether to disable the user.
         is_disabled: bool,
     },
+    /// Adds the user to a group, or removes the user from it.
+    SetMember {
+        /// The name of the user who serves as the group.
+        group: String,
+        /// Whether the user is a member afterward.
+        is_member: bool,
+    },
+    /// Sets or removes a setting of the user's PostgreSQL connections.
+    SetSetting {
+        /// The name of the setting.
+        name: String,
+        /// The value, or `None` for the default.
+        value: Option<String>,
+    },
+}
+
+/// A change to the users that commits with a SQL transaction.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RoleChange {
+    /// Adds the user with this name.
+    Create(String),
+    /// Removes the user with this name.
+    Remove(String),
+    /// Changes the user with this name.
+    Change(String, UserChange),
 }
 
 /// The keys that a request accesses.
@@ -303,11 +341,19 @@ impl Grant {
     }
 
     /// Whether the grant applies to a table. A grant on `redis` applies to all Redis databases,
-    /// and a grant on any other table to its staged and previous copies.
+    /// a grant on any other table to its staged and previous copies, and a grant on a schema or a
+    /// database to all that it contains.
     #[must_use]
     pub fn applies_to(&self, table: &str) -> bool {
         let table = live_name(table).unwrap_or(table);
-        let applies = |own| own == table || own == REDIS_TABLE && Database::named(table).is_some();
+        let applies = |own| {
+            own == table
+                || if Database::named(table).is_some() {
+                    own == REDIS_TABLE
+                } else {
+                    is_namespace(own) && SqlName::of(own).contains(&SqlName::of(table))
+                }
+        };
         self.on.as_deref().is_none_or(applies)
     }
 
@@ -342,22 +388,41 @@ impl User {
             ended_sessions: Vec::new(),
             password: None,
             is_disabled: false,
+            groups: Vec::new(),
+            inherited: Vec::new(),
+            settings: BTreeMap::new(),
         }
+    }
+
+    /// Returns the user's own permissions, and those of the user's groups.
+    pub fn all_grants(&self) -> impl Iterator<Item = &Grant> + Clone {
+        self.grants.iter().chain(&self.inherited)
+    }
+
+    /// Whether a table is temporary and the user's own. Anyone who may write can have such tables.
+    fn has_temporary(&self, table: &str) -> bool {
+        is_qualified(table)
+            && SqlName::of(table).temporary_owner().is_some_and(|owner| owner.user == self.name)
+            && (self.has(Right::Write) || self.has(Right::Manage))
     }
 
     /// Whether the user has the permission for these keys of the table. Any access to a staged copy
     /// also needs `manage`.
     #[must_use]
     pub fn may(&self, right: Right, table: &str, keys: Keys<'_>) -> bool {
-        let has = |right, keys| self.grants.iter().any(|grant| grant.covers(right, table, keys));
+        let has = |right, keys| self.all_grants().any(|grant| grant.covers(right, table, keys));
         has(right, keys) && (live_name(table).is_none() || has(Right::Manage, Keys::ALL))
+            || right.is_of_tables() && self.has_temporary(table)
     }
 
     /// Returns the prefixes of the keys of the table for which the user has the permission. The
     /// empty prefix covers all keys.
     #[must_use]
     pub fn prefixes(&self, right: Right, table: &str) -> Vec<&str> {
-        let grants = self.grants.iter();
+        if right.is_of_tables() && self.has_temporary(table) {
+            return vec![""];
+        }
+        let grants = self.all_grants();
         let covering = grants.filter(|grant| grant.right.implies(right) && grant.applies_to(table));
         covering.map(|grant| grant.prefix.as_deref().unwrap_or_default()).collect()
     }
@@ -365,7 +430,7 @@ impl User {
     /// Whether the user has the permission in any scope.
     #[must_use]
     pub fn has(&self, right: Right) -> bool {
-        self.grants.iter().any(|grant| grant.right.implies(right))
+        self.all_grants().any(|grant| grant.right.implies(right))
     }
 
     /// Whether the user has any permission on the table.
@@ -374,14 +439,15 @@ impl User {
         let is_it = |grant: &Grant| {
             (grant.right.is_of_tables() || grant.right == Right::Admin) && grant.applies_to(table)
         };
-        self.grants.iter().any(is_it)
+        self.all_grants().any(is_it) || self.has_temporary(table)
     }
 
-    /// Whether the user is an enabled administrator with a credential that never expires.
+    /// Whether the user is an enabled administrator with a credential that never expires, even
+    /// without any group.
     #[must_use]
     pub fn is_admin(&self) -> bool {
         let lasts = |token: &Token| token.expires_at.is_none();
-        self.has(Right::Admin)
+        self.grants.iter().any(|grant| grant.right == Right::Admin)
             && !self.is_disabled
             && (self.password.is_some() || self.tokens.iter().any(lasts))
     }
@@ -420,8 +486,79 @@ impl User {
             }
             UserChange::SetPassword { password } => self.password = password,
             UserChange::SetDisabled { is_disabled } => self.is_disabled = is_disabled,
+            UserChange::SetMember { group, is_member } => {
+                self.groups.retain(|own| *own != group);
+                self.groups.extend(is_member.then_some(group));
+            }
+            UserChange::SetSetting { name, value } => {
+                self.settings.remove(&name);
+                self.settings.extend(value.map(|value| (name, value)));
+            }
         }
-        self.grants.len() <= GRANTS_MAX && self.tokens.len() <= TOKENS_MAX
+        self.grants.len() + self.groups.len() + self.settings.len() <= GRANTS_MAX
+            && self.tokens.len() <= TOKENS_MAX
+    }
+}
+
+impl UserChange {
+    /// Describes the change for the audit log, without any secret.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn action(&self) -> String {
+        match self {
+            Self::Grant { grant } => format!("grant {grant}"),
+            Self::Revoke { grant } => format!("revoke {grant}"),
+            Self::SetRedisRules { rules } => {
+                let channels = rules.channels.iter().flatten().map(|pattern| format!("&{pattern}"));
+                let rules: Vec<_> = channels.chain(rules.commands.iter().cloned()).collect();
+                format!("set Redis rules [{}]", rules.join(" "))
+            }
+            Self::AddToken { token } => format!("add token {}", token.id),
+            Self::RemoveToken { id } => format!("remove token {id}"),
+            Self::EndSession { .. } => "sign out".to_owned(),
+            Self::SetPassword { password: Some(_) } => "set password".to_owned(),
+            Self::SetPassword { password: None } => "remove password".to_owned(),
+            Self::SetDisabled { is_disabled: true } => "disable".to_owned(),
+            Self::SetDisabled { is_disabled: false } => "enable".to_owned(),
+            Self::SetMember { group, is_member: true } => format!("join group {group}"),
+            Self::SetMember { group, is_member: false } => format!("leave group {group}"),
+            Self::SetSetting { name, .. } => format!("set {name}"),
+        }
+    }
+}
+
+impl RoleChange {
+    /// Applies the change to all users by their names, or returns the reason why it is invalid.
+    ///
+    /// # Errors
+    /// A user exists or is missing, or a limit is exceeded.
+    pub fn apply(&self, users: &mut BTreeMap<String, User>) -> Result<(), String> {
+        let missing = |name| format!("role \"{name}\" does not exist");
+        match self {
+            Self::Create(name) if users.contains_key(name) => {
+                return Err(format!("role \"{name}\" already exists"));
+            }
+            Self::Create(_) if users.len() >= USERS_MAX => {
+                return Err(format!("a cluster can have at most {USERS_MAX} users"));
+            }
+            Self::Create(name) => users.extend([(name.clone(), User::new(name.clone()))]),
+            Self::Remove(name) => {
+                users.remove(name).ok_or_else(|| missing(name))?;
+                users.values_mut().for_each(|user| user.groups.retain(|group| group != name));
+            }
+            Self::Change(_, UserChange::SetMember { group, .. }) if !users.contains_key(group) => {
+                return Err(missing(group));
+            }
+            Self::Change(name, change) => {
+                if !users.get_mut(name).ok_or_else(|| missing(name))?.change(change.clone()) {
+                    return Err(format!(
+                        "role \"{name}\" would have more than {GRANTS_MAX} permissions; grant them \
+                         on a schema or a database instead"
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 }
 

@@ -107,6 +107,8 @@ pub enum Guard {
     Lacks(UniqueValue),
     /// The row must have had this tag before the transaction.
     Tag(RowTag),
+    /// The row must exist. An edit with this guard only reads its row, and shares it with others.
+    Exists,
 }
 
 /// What a row has in the columns of one unique constraint.

@@ -43,6 +43,8 @@ pub mod lock;
 pub mod read;
 pub mod redis;
 pub mod reduce;
+#[doc(hidden)]
+pub mod sql_name;
 pub mod strings;
 mod trace;
 pub mod transaction;

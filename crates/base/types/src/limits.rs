@@ -24,20 +24,20 @@ pub const TRANSACTION_PARTS_BYTES_MAX: usize = 32 << 20;
 /// The time within which one attempt of a transaction must be decided.
 pub const TRANSACTION_ATTEMPT_LIFETIME: Duration = Duration::from_secs(2 * 60);
 /// The longest name of a table, in bytes.
-pub const TABLE_NAME_BYTES_MAX: usize = 128;
+pub const TABLE_NAME_BYTES_MAX: usize = 224;
 /// The maximum number of tables in a cluster.
 pub const TABLES_MAX: usize = 10_000;
 /// The total size of the schemas of typed tables at which no more can be created or changed.
 pub const SCHEMAS_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of columns in an index.
-pub const INDEX_COLUMNS_MAX: usize = 4;
+pub const INDEX_COLUMNS_MAX: usize = 16;
 /// The longest name of an index, and its longest list of columns, in bytes.
-pub const INDEX_NAME_BYTES_MAX: usize = 256;
+pub const INDEX_NAME_BYTES_MAX: usize = 1_024;
 /// The maximum number of indexes on a table.
-pub const TABLE_INDEXES_MAX: usize = 8;
+pub const TABLE_INDEXES_MAX: usize = 64;
 /// The number of indexes in a cluster at which no more can be created. Staged copies still inherit
 /// theirs.
-pub const INDEXES_MAX: usize = 1_024;
+pub const INDEXES_MAX: usize = 16_384;
 
 /// The shortest retention of a change feed.
 pub const FEED_RETENTION_MIN: Duration = Duration::from_secs(1);

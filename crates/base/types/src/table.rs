@@ -17,6 +17,7 @@ use crate::RequestError;
 pub use crate::column::{Column, ColumnType};
 use crate::id::{Slot, TableId};
 use crate::limits::{KEY_BYTES_MAX, TABLE_NAME_BYTES_MAX};
+use crate::sql_name::{is_canonical, is_namespace};
 
 /// The end of the name of a table's staged copy, which a publish makes live.
 pub const STAGED_SUFFIX: &str = ":next";
@@ -214,7 +215,7 @@ pub enum TableError {
     /// than letters, digits, `_`, `-` and `.`.
     #[error(
         "table name {name:?} is not valid: use 1 to {TABLE_NAME_BYTES_MAX} letters, digits, '_', \
-         '-' or '.', starting with a letter"
+         '-' or '.', starting with a letter or '_'"
     )]
     Name {
         /// The name given.
@@ -250,14 +251,25 @@ pub enum TableError {
     },
 }
 
-/// Checks a table's name: a letter, then letters, digits, `_`, `-` and `.`.
+/// Checks a table's name: a letter or `_`, then letters, digits, `_`, `-` and `.`. The tables of SQL
+/// can also have a schema before a `~`, and other bytes as `@` and two hexadecimal digits.
 ///
 /// # Errors
 /// [`TableError::Name`].
 pub fn check_name(name: &str) -> Result<(), TableError> {
-    let valid = name.len() <= TABLE_NAME_BYTES_MAX
-        && name.starts_with(|c: char| c.is_ascii_alphabetic())
-        && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.'));
+    if is_namespace(name) {
+        return Err(TableError::Name { name: name.to_owned() });
+    }
+    check_object_name(name)
+}
+
+/// Like [`check_name`], but also accepts the name of a schema or a database.
+///
+/// # Errors
+/// [`TableError::Name`].
+#[doc(hidden)]
+pub fn check_object_name(name: &str) -> Result<(), TableError> {
+    let valid = name.len() <= TABLE_NAME_BYTES_MAX && is_canonical(name);
     if valid { Ok(()) } else { Err(TableError::Name { name: name.to_owned() }) }
 }
 
@@ -433,7 +445,7 @@ mod tests {
         for name in ["a", "flights", "prices-2013.v1"] {
             assert_eq!(check_name(name), Ok(()));
         }
-        for name in ["", "1st", "a b", "ü", &"x".repeat(129)] {
+        for name in ["", "1st", "a b", "ü", &"x".repeat(TABLE_NAME_BYTES_MAX + 1)] {
             assert!(check_name(name).is_err(), "{name}");
         }
     }

@@ -294,9 +294,11 @@ fn action(write: &MetaWrite) -> String {
         MetaWrite::RemoveFunction { name } => format!("remove function {name}"),
         MetaWrite::CreateUser { name } => format!("create user {name}"),
         MetaWrite::RemoveUser { name } => format!("remove user {name}"),
-        MetaWrite::ChangeUser { name, change } => format!("user {name}: {}", of_user(change)),
+        MetaWrite::ChangeUser { name, change } => {
+            format!("user {name}: {}", UserChange::action(change))
+        }
         MetaWrite::SetUser { name, changes } => {
-            let changes: Vec<_> = changes.iter().map(of_user).collect();
+            let changes: Vec<_> = changes.iter().map(UserChange::action).collect();
             format!("set user {name}: {}", changes.join(", "))
         }
         MetaWrite::SetAccess { mode } => format!("set access to {mode}"),
@@ -368,25 +370,6 @@ fn of_backups(change: &BackupChange) -> String {
         | BackupChange::Suspect
         | BackupChange::Retain { .. }
         | BackupChange::EndDrill { .. } => "record the progress of backups".to_owned(),
-    }
-}
-
-fn of_user(change: &UserChange) -> String {
-    match change {
-        UserChange::Grant { grant } => format!("grant {grant}"),
-        UserChange::Revoke { grant } => format!("revoke {grant}"),
-        UserChange::SetRedisRules { rules } => {
-            let channels = rules.channels.iter().flatten().map(|pattern| format!("&{pattern}"));
-            let rules: Vec<_> = channels.chain(rules.commands.iter().cloned()).collect();
-            format!("set Redis rules [{}]", rules.join(" "))
-        }
-        UserChange::AddToken { token } => format!("add token {}", token.id),
-        UserChange::RemoveToken { id } => format!("remove token {id}"),
-        UserChange::EndSession { .. } => "sign out".to_owned(),
-        UserChange::SetPassword { password: Some(_) } => "set password".to_owned(),
-        UserChange::SetPassword { password: None } => "remove password".to_owned(),
-        UserChange::SetDisabled { is_disabled: true } => "disable".to_owned(),
-        UserChange::SetDisabled { is_disabled: false } => "enable".to_owned(),
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod authorities;
 pub(crate) mod identity;
 pub(crate) mod key_exchange;
 pub(crate) mod permission_sync;
+pub(crate) mod scram;
 pub(crate) mod sessions;
 pub(crate) mod sign_in;
 pub(crate) mod starting;

@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 
 use crate::access::audit::Author;
 use crate::access::identity::{Identity, Proof, SignedIn};
+use crate::access::scram::Verifier;
 use crate::handles::AccessHandle;
 
 /// The prefix of every token, by which people and secret scanners can recognize one.
@@ -32,7 +33,7 @@ const FAILURES_PAUSE: Duration = Duration::from_secs(60);
 /// The maximum number of entries in each password cache. A full cache is cleared.
 const REMEMBERED_MAX: usize = 10_000;
 /// The shortest and the longest password.
-pub(super) const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 8..=1_024;
+const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 8..=1_024;
 
 /// This node's caches of correct passwords and failed attempts.
 pub(crate) struct Passwords {
@@ -83,20 +84,81 @@ impl AccessHandle {
                 (None, Some(user)) => self.by_password((user, from), secret).await,
                 (None, None) => Ok(None),
             };
-            let wrong = "the user name, password or token is wrong or no longer valid";
-            let wrong = || RequestError::Unauthenticated { reason: wrong.to_owned() };
-            let signed_in = signed_in.and_then(|signed_in| signed_in.ok_or_else(wrong));
-            if matches!(signed_in, Err(RequestError::Unauthenticated { .. }))
-                && !self.ignores_credentials()
-            {
-                // Do not log an unknown user name: it may be a secret entered in the wrong field.
-                let user = named.filter(|name| self.knows_user(name));
-                let user = user.unwrap_or_else(|| Identity::Anonymous.to_string());
-                self.node.inner.cluster.audit.refused(Author { user, from }, "sign in".to_owned());
-                tokio::time::sleep_until(began + FAILURE_TAKES).await;
-            }
-            signed_in.map(|signed_in| Identity::User(Arc::new(SignedIn { from, ..signed_in })))
+            self.conclude(signed_in, (named, from), began).await
         })
+    }
+
+    /// Returns the verifier with which a user can sign in by SCRAM. A user with tokens has none,
+    /// because the exchange could not accept those.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn scram_verifier(&self, user: &str) -> Option<Verifier> {
+        let state = self.node.inner.shared.view.state()?;
+        let user = state.users.get(user).filter(|user| user.tokens.is_empty())?;
+        Verifier::parse(&user.password.as_ref()?.0)
+    }
+
+    /// Verifies a client's proof of a SCRAM exchange. Also returns the node's signature of it.
+    ///
+    /// # Errors
+    /// As [`AccessHandle::sign_in`].
+    #[doc(hidden)]
+    pub async fn sign_in_by_proof(
+        &self,
+        guesser: (String, Option<IpAddr>),
+        exchange: &[u8],
+        proof: &[u8],
+    ) -> Result<(Identity, [u8; 32]), RequestError> {
+        let began = tokio::time::Instant::now();
+        let state = self.node.inner.shared.view.known_state()?;
+        let user = state.users.get(&guesser.0).filter(|user| !user.is_disabled);
+        let hash = user.and_then(|user| user.password.clone());
+        let passwords = &self.node.inner.cluster.passwords;
+        let mut signature = None;
+        let signed_in = passwords.check_pause(&guesser).map(|()| {
+            signature = Verifier::parse(&hash.as_ref()?.0)?.countersign(exchange, proof);
+            passwords.note(guesser.clone(), signature.is_some(), [0; 32]);
+            let by = Proof::Password(hash.filter(|_| signature.is_some())?);
+            Some(SignedIn { user: guesser.0.clone(), by, from: None, session: None })
+        });
+        let identity = self.conclude(signed_in, (Some(guesser.0), guesser.1), began).await?;
+        Ok((identity, signature.unwrap_or_default()))
+    }
+
+    /// Returns the verifier for a password that is set with SQL, which may already be one.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] for a password that is too short or too long.
+    #[doc(hidden)]
+    pub async fn scram_hash(&self, password: String) -> Result<PasswordHash, RequestError> {
+        if Verifier::parse(&password).is_some() {
+            return Ok(PasswordHash(password));
+        }
+        check_length(&password)?;
+        let hashing = tokio::task::spawn_blocking(move || Verifier::of(&password).to_hash());
+        hashing.await.map_err(RequestError::internal)
+    }
+
+    /// Records and delays a failure.
+    async fn conclude(
+        &self,
+        signed_in: Result<Option<SignedIn>, RequestError>,
+        (named, from): (Option<String>, Option<IpAddr>),
+        began: tokio::time::Instant,
+    ) -> Result<Identity, RequestError> {
+        let wrong = "the user name, password or token is wrong or no longer valid";
+        let wrong = || RequestError::Unauthenticated { reason: wrong.to_owned() };
+        let signed_in = signed_in.and_then(|signed_in| signed_in.ok_or_else(wrong));
+        if matches!(signed_in, Err(RequestError::Unauthenticated { .. }))
+            && !self.ignores_credentials()
+        {
+            // Do not log an unknown user name: it may be a secret entered in the wrong field.
+            let user = named.filter(|name| self.knows_user(name));
+            let user = user.unwrap_or_else(|| Identity::Anonymous.to_string());
+            self.node.inner.cluster.audit.refused(Author { user, from }, "sign in".to_owned());
+            tokio::time::sleep_until(began + FAILURE_TAKES).await;
+        }
+        signed_in.map(|signed_in| Identity::User(Arc::new(SignedIn { from, ..signed_in })))
     }
 
     fn by_token(&self, id: TokenId, digest: &SecretDigest, name: Option<&str>) -> Option<SignedIn> {
@@ -202,7 +264,18 @@ fn read_token(text: &str) -> Option<(TokenId, SecretDigest)> {
     Some((TokenId::parse(id)?, SecretDigest::new(Sha256::digest(secret).into())))
 }
 
+pub(super) fn check_length(password: &str) -> Result<(), RequestError> {
+    if PASSWORD_BYTES.contains(&password.len()) {
+        return Ok(());
+    }
+    let reason = "it must be 8 to 1024 bytes long".to_owned();
+    Err(RequestError::InvalidArgument { argument: "password", reason })
+}
+
 pub(super) fn verify(hash: &PasswordHash, password: &str) -> bool {
+    if let Some(verifier) = Verifier::parse(&hash.0) {
+        return verifier.accepts(password);
+    }
     Argon2::default().verify_password(password.as_bytes(), hash.0.as_str()).is_ok()
 }
 

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
 
 use crate::access::identity::Identity;
-use crate::access::sign_in::{PASSWORD_BYTES, TOKEN_BEGINS, hash, verify};
+use crate::access::sign_in::{TOKEN_BEGINS, check_length, hash, verify};
 use crate::base::meta::unexpected;
 use crate::base::reasons::Reasons;
 use crate::handles::AccessHandle;
@@ -99,6 +99,19 @@ impl AccessHandle {
             let state = self.node.inner.shared.view.state();
             Ok(state.map(|state| state.users.values().cloned().collect()).unwrap_or_default())
         })
+    }
+
+    /// Returns the users that the caller may know: all for an administrator or while clients need
+    /// not sign in, and otherwise the caller and the caller's groups.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn known_users(&self) -> Vec<Arc<User>> {
+        let Some(state) = self.node.inner.shared.view.state() else { return Vec::new() };
+        let caller = self.signed_in().filter(|user| !user.has(Right::Admin));
+        let is_known = |user: &&Arc<User>| {
+            caller.as_ref().is_none_or(|it| it.name == user.name || it.groups.contains(&user.name))
+        };
+        state.users.values().filter(is_known).cloned().collect()
     }
 
     /// Creates a user without any permissions.
@@ -208,10 +221,7 @@ impl AccessHandle {
     ) -> BoxFuture<'a, Result<PasswordHash, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
-            if !PASSWORD_BYTES.contains(&password.len()) {
-                let reason = "it must be 8 to 1024 bytes long".to_owned();
-                return Err(RequestError::InvalidArgument { argument: "password", reason });
-            }
+            check_length(&password)?;
             let state = self.node.inner.shared.view.state();
             let present = state.and_then(|state| state.users.get(name)?.password.clone());
             let hashing = tokio::task::spawn_blocking(move || {

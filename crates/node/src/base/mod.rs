@@ -4,6 +4,7 @@
 pub(crate) mod catalog;
 pub(crate) mod context;
 pub(crate) mod digest;
+pub(crate) mod draws;
 pub(crate) mod keys;
 pub(crate) mod lease;
 pub(crate) mod member_page;

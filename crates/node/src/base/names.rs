@@ -11,7 +11,8 @@ use breccia_meta::rules::typed::migrations::MigrationStep;
 use breccia_meta::rules::typed::{TypedChange, mirrored, private_name};
 use breccia_meta::rules::{ListedIndex, RulesChange};
 use breccia_schema::Schema;
-use breccia_types::{IndexId, RequestError, Table, TableId};
+use breccia_types::access::RoleChange;
+use breccia_types::{IndexId, RequestError, Table, TableId, UserChange};
 
 use super::catalog::Catalog;
 use super::meta::MetaLog;
@@ -26,6 +27,8 @@ pub struct TableNames {
     pub(crate) bindings: BTreeMap<String, Binding>,
     /// A live table keeps its draft after it has lost its name, because that keeps it frozen.
     pub(crate) drafts: BTreeMap<TableId, Arc<Draft>>,
+    /// The changes to users, whose grants name the tables as the block does now.
+    pub roles: Vec<RoleChange>,
 }
 
 /// What a block has done with one name. A name without a table may have been dropped or renamed.
@@ -162,10 +165,26 @@ impl TableNames {
         self.drafts.get(&table)?.schema.as_ref().map(|(schema, _)| schema)
     }
 
-    /// Returns the number of names and drafts.
+    /// Makes the block's grants on a name follow its table to another, or end with it.
+    pub(crate) fn move_grants(&mut self, from: &str, to: Option<&str>) {
+        self.roles.retain_mut(|change| {
+            let RoleChange::Change(_, UserChange::Grant { grant } | UserChange::Revoke { grant }) =
+                change
+            else {
+                return true;
+            };
+            if grant.on.as_deref() == Some(from) {
+                grant.on = to.map(str::to_owned);
+                return to.is_some();
+            }
+            true
+        });
+    }
+
+    /// Returns the number of names, drafts and changes to users.
     #[must_use]
     pub fn weight(&self) -> usize {
-        self.bindings.len() + self.drafts.len()
+        self.bindings.len() + self.drafts.len() + self.roles.len()
     }
 
     /// Returns the table with this name. A private copy is described under that name, so that

@@ -144,6 +144,7 @@ pub(super) fn of_import<'w>(
 ) -> Option<Command> {
     let state = node.inner.shared.view.state().filter(|state| state.level >= Level::SPILLS)?;
     let schema = state.schema(table.id).filter(|it| it.change.is_none() && !it.has_uniques())?;
+    schema.check_direct_write().ok()?;
     if writes.len() < IMPORTED_ROWS_MIN || table.to_ref().kind != RowKind::Plain {
         return None;
     }

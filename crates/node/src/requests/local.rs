@@ -27,8 +27,10 @@ use tokio::time::Instant;
 
 pub(super) use self::errors::{malformed, not_run};
 use self::errors::{migrating, not_passed, splitting};
+use crate::base::draws;
 use crate::requests::memory::{ReadLimits, reply_bytes};
 use crate::requests::route::LocalRoutes;
+use crate::requests::sequences::Sequences;
 use crate::requests::snapshots::rows;
 use crate::requests::workers::WorkerPool;
 use crate::storage::health::NodeHealth;
@@ -52,6 +54,7 @@ pub(crate) struct LocalExecutor {
     /// The threads for service reads, each of which may use CPU time and memory up to its limits.
     pub(crate) readers: Arc<WorkerPool>,
     pub(crate) read_limits: ReadLimits,
+    pub(crate) sequences: Arc<Sequences>,
 }
 
 /// Creates the pool for service reads, given the node's number of threads. Plain row reads do not
@@ -115,6 +118,7 @@ impl LocalShards for LocalExecutor {
                 }
                 breccia_lookup::SERVICE_ID => local.serve_selections(shard, read).await,
                 row_locks::SERVICE_ID => local.serve_lock_call(shard, read.request).await,
+                draws::SERVICE_ID => local.serve_draw(read.request).await,
                 rows::SERVICE_ID => local.serve_observed(shard, read).await,
                 rules::SERVICE_ID => local.read_feed(shard, read.request).await,
                 _ => local.read_encoded(shard, read).await,

@@ -22,6 +22,7 @@ mod row_locks;
 pub(crate) mod scan;
 pub(crate) mod schemas;
 pub(crate) mod selections;
+mod sequences;
 pub(crate) mod snapshots;
 pub(crate) mod spills;
 mod start;

@@ -46,6 +46,7 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
         routing: Arc::new(LocalRoutes::new(options.routes)),
         readers: readers(options.threads),
         read_limits: ReadLimits::new(options.threads),
+        sequences: Arc::default(),
     };
     let router = Router::new(
         shared.id,

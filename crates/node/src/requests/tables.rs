@@ -4,8 +4,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_meta::{MetaReply, MetaWrite};
+use breccia_meta::{ClusterState, MetaReply, MetaWrite};
 use breccia_router::{Consistency, LocalShards};
+use breccia_schema::Object;
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::Database;
 use breccia_types::reduce::Gaps;
@@ -68,7 +69,12 @@ impl Node {
     pub fn tables(&self) -> BoxFuture<'_, Result<Vec<Arc<Table>>, RequestError>> {
         Box::pin(async move {
             self.catalog().refresh_for_read().await?;
-            Ok(self.catalog().known_tables())
+            let mut tables = self.catalog().known_tables();
+            tables.retain(|table| {
+                let schema = self.catalog().schema_of(table.id);
+                schema.is_none_or(|it| it.object.as_ref().is_none_or(Object::has_rows))
+            });
+            Ok(tables)
         })
     }
 
@@ -297,9 +303,12 @@ impl CatalogHandle {
                         service.as_deref(),
                     )?;
                 }
+                let state = node.inner.shared.view.known_state()?;
+                if !keeps_grants {
+                    check_unviewed(&state, &name)?;
+                }
                 // At lower levels, every drop keeps the grants.
-                let level = node.inner.shared.view.known_state()?.level;
-                let write = if keeps_grants && level >= Level::SAFE_DEFAULTS {
+                let write = if keeps_grants && state.level >= Level::SAFE_DEFAULTS {
                     MetaWrite::BeginDropKeepingGrants { name: name.clone() }
                 } else {
                     MetaWrite::BeginDrop { name: name.clone() }
@@ -433,6 +442,17 @@ impl ServicesHandle {
     ) -> BoxFuture<'a, Result<(), RequestError>> {
         self.node.catalog().drop_table_of(Some(service), name, false)
     }
+}
+
+/// Rejects the drop of a table that a view reads.
+fn check_unviewed(state: &ClusterState, table: &str) -> Result<(), RequestError> {
+    let live = state.tables.values().filter_map(|it| state.schema(it.id)?.object.as_ref()?.view());
+    if live.flat_map(|view| &view.references).all(|reference| reference.target != table) {
+        return Ok(());
+    }
+    Err(RequestError::rejected(format!(
+        "a view reads table {table:?}; drop both with DROP TABLE … CASCADE in SQL"
+    )))
 }
 
 /// Rejects a drop unless the request names the service that owns the table, if there is one.

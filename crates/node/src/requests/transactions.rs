@@ -86,6 +86,7 @@ impl Node {
             handle: &self.inner.transactions,
             sender: Sender::Patient,
             spilled: None,
+            trusted: &[],
             verdict: None,
         }
     }

@@ -7,9 +7,9 @@ use breccia_ring::slot_of;
 use breccia_shard::edits::LastAction;
 use breccia_shard::transactions::Identity;
 use breccia_transactions::{Spilled, Transaction, Validator, is_unknown, recall};
-use breccia_types::edit::{Action, Changed, Edit, Edited, RETURNED_BYTES_MAX, Report};
+use breccia_types::edit::{Action, Changed, Edit, Edited, Guard, RETURNED_BYTES_MAX, Report};
 use breccia_types::transaction::Step;
-use breccia_types::{Partition, RequestError, RequestId, Slot, Table};
+use breccia_types::{Partition, RequestError, RequestId, Slot, Table, TableId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -69,6 +69,12 @@ impl<'a> Transactions<'a> {
     #[must_use]
     pub const fn holding(self, locks: &'a RowLocks, releases: bool) -> Self {
         Self { sender: Sender::Holder { locks, releases }, ..self }
+    }
+
+    /// Lets edits change these tables without any permission, as the actions of foreign keys do.
+    #[must_use]
+    pub const fn trusting(self, trusted: &'a [TableId]) -> Self {
+        Self { trusted, ..self }
     }
 
     /// Makes edits commit together with spills.
@@ -203,7 +209,7 @@ impl<'a> Transactions<'a> {
                 has_reports |= edit.action.report != Report::Nothing;
             }
         }
-        validation::check_edits(self.caller, view, &steps, action_bytes)?;
+        validation::check_edits(self.caller, view, &steps, action_bytes, self.trusted)?;
         if let Some(TableStep { table, step }) = steps.first() {
             trace::name(&table.name, step.key().map(Bytes::as_ref), true);
         }
@@ -267,6 +273,10 @@ fn take_known_reports(steps: &mut [TableStep]) -> Option<Vec<Changed>> {
     let asking = Arc::clone(&first.action);
     let is_same = |it: &TableStep| matches!(&it.step, Step::Edit(edit) if edit.action == asking);
     let bytes: usize = steps.iter().map(|it| it.step.bytes()).sum();
+    // The guards of foreign keys come last.
+    let is_row =
+        |it: &TableStep| !matches!(&it.step, Step::Edit(edit) if edit.guard == Guard::Exists);
+    let steps = steps.get_mut(..=steps.iter().rposition(is_row)?)?;
     if !asking.only_inserts() || bytes > KNOWN_BYTES_MAX || !steps.iter().all(is_same) {
         return None;
     }

@@ -64,6 +64,7 @@ pub struct Transactions<'a> {
     pub(crate) handle: &'a Handle,
     pub(crate) sender: Sender<&'a row_locks::RowLocks>,
     pub(crate) spilled: Option<&'a Spilled>,
+    pub(crate) trusted: &'a [breccia_types::TableId],
     pub(crate) verdict: Option<&'a Verdict>,
 }
 

@@ -6,7 +6,7 @@ use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use breccia_types::redis::Database;
 use breccia_types::table::FIRST_USER_TABLE_ID;
 use breccia_types::transaction::Step;
-use breccia_types::{RequestError, Table};
+use breccia_types::{RequestError, Table, TableId};
 
 use super::{Caller, TableStep};
 use crate::base::view::ClusterView;
@@ -40,6 +40,7 @@ pub(super) fn check_edits(
     view: &ClusterView,
     steps: &[TableStep],
     action_bytes: usize,
+    trusted: &[TableId],
 ) -> Result<(), RequestError> {
     let commands = steps.len();
     let bytes = action_bytes + steps.iter().map(|it| it.step.bytes()).sum::<usize>();
@@ -54,7 +55,10 @@ pub(super) fn check_edits(
         if matches!(step, Step::Edit(edit) if matches!(edit.guard, Guard::Holds(_))) {
             return Err(invalid("guard", "only the node can claim unique values"));
         }
-        caller.check_permission(table, step)?;
+        let is_reference = matches!(step, Step::Edit(edit) if edit.guard == Guard::Exists);
+        if !(is_reference || trusted.contains(&table.id)) {
+            caller.check_permission(table, step)?;
+        }
         check_table(view, table)?;
         caller.check_row(table, step)?;
     }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use breccia_meta::rules::typed::{BlockChange, COPY_LEASE, TypedChange};
 use breccia_schema::Schema;
 use breccia_types::redis::Database;
-use breccia_types::table::check_name;
+use breccia_types::table::{check_name, check_object_name};
 use breccia_types::{Partition, RequestError, Table, TableId};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -23,12 +23,13 @@ type Leases = Mutex<BTreeMap<TableId, Weak<TableId>>>;
 /// The private copies of one transaction block. Nothing is visible to others before
 /// its migration is published. A copy is discarded when no [`TableNames`] refers to it, when this
 /// value is dropped, or within a minute after its node has died. It keeps the node open.
+#[derive(Clone)]
 pub struct BlockTables {
     pub(super) tables: TypedTables,
     /// The number of indexes that the block has created.
-    pub(super) indexes: AtomicU32,
+    pub(super) indexes: Arc<AtomicU32>,
     leases: Arc<Leases>,
-    _keeper: DropGuard,
+    _keeper: Arc<DropGuard>,
 }
 
 /// The reason why an empty copy takes the place of a table.
@@ -51,7 +52,7 @@ impl BlockTables {
         let leases = Arc::<Leases>::default();
         let ended = CancellationToken::new();
         tokio::spawn(keep(tables.clone(), Arc::clone(&leases), ended.clone()));
-        Self { tables, indexes: AtomicU32::default(), leases, _keeper: ended.drop_guard() }
+        Self { tables, indexes: Arc::default(), leases, _keeper: Arc::new(ended.drop_guard()) }
     }
 
     /// Gives an unused name to a new private table.
@@ -153,6 +154,7 @@ impl BlockTables {
                 names.bindings.entry(stored_name).or_default().dropped = live;
             }
             names.release(&table.name);
+            names.move_grants(&table.name, None);
             Ok(())
         })
     }
@@ -173,7 +175,7 @@ impl BlockTables {
             self.check_removal(names, &table.name).await?;
             catalog.check_rules_change(to).await?;
             catalog.check_changeable()?;
-            check_name(to)?;
+            check_object_name(to)?;
             if names.table(&meta.cluster, to).is_ok() || Database::named(to).is_some() {
                 return Err(RequestError::TableExists { name: to.to_owned() });
             }
@@ -182,9 +184,17 @@ impl BlockTables {
             }
             let holder = names.take(table);
             names.give(to, holder);
+            names.move_grants(&table.name, Some(to));
             names.release(&table.name);
             Ok(())
         })
+    }
+
+    /// Returns access to the same copies and drafts with other permissions, for the changes that a
+    /// permitted one entails in other tables.
+    #[must_use]
+    pub fn acting_as(&self, tables: TypedTables) -> Self {
+        Self { tables, ..self.clone() }
     }
 
     /// Whether a copy draws its identities from the counters of a live table.

@@ -1,69 +1,59 @@
-//! Hands out the values of identity columns from blocks that the node reserves in the meta shard.
+//! Takes the values of identity columns and sequences from the leader of the meta shard.
 
 use std::collections::{HashMap, HashSet};
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_meta::rules::typed::TypedChange;
-use breccia_meta::rules::typed::identities::{CounterChange, value_max};
-use breccia_meta::{ClusterState, MetaReply, MetaWrite};
-use breccia_types::{Level, RequestError, Table, TableId, Violation};
+use breccia_meta::rules::typed::identities::CounterChange;
+use breccia_meta::{ClusterState, MetaReply};
+use breccia_router::{Consistency, ShardRead};
+use breccia_schema::{Error, SqlState, violation};
+use breccia_types::{Level, RequestError, ShardId, Table, TableId};
 use futures::future::BoxFuture;
-use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::time::{Instant, sleep, timeout_at};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout_at};
 
-use super::{BUSY, TypedTables, write_of};
+use super::{BUSY, TypedTables};
 use crate::base::context;
+use crate::base::draws::{self, Block, CounterId, Draw, Run};
 use crate::base::outcome::{after_change, definite};
 
-/// The usual and the largest size of a block. Every reservation makes all nodes reload the cluster
-/// state, so a block that lasts less than [`BLOCK_LIFE_MIN`] is followed by one of twice the size.
-const BLOCK_VALUES: u32 = 1_000;
-const BLOCK_VALUES_MAX: u32 = 128_000;
-const BLOCK_LIFE_MIN: Duration = Duration::from_secs(1);
-/// A column has room for at least this many blocks, so that restarts do not exhaust a `smallint`.
-const BLOCKS_MIN: i64 = 1_000;
 /// How long a node below [`Level::SMALL_STATEMENTS`] may draw from an invalidated block.
 const UNANNOUNCED_BLOCK_LIFE: Duration = Duration::from_millis(275);
 
-/// The blocks that a node has reserved.
+/// The counters that a node has used.
 #[derive(Default)]
-pub(crate) struct Reservations(parking_lot::Mutex<HashMap<CounterId, Arc<Mutex<Block>>>>);
+pub(crate) struct Reservations(Mutex<HashMap<CounterId, Arc<Counter>>>);
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct CounterId {
-    family: TableId,
-    column: u16,
+/// The state of a sequence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Counted {
+    /// The value that was used last, or else the start.
+    pub last_value: i64,
+    /// Whether that value has been used.
+    pub is_called: bool,
 }
 
 #[derive(Default)]
-struct Block {
-    epoch: i64,
-    /// The predecessors of the remaining values, so that the range can express `i64::MAX`.
-    unused: Range<i64>,
-    size: u32,
-    reserved_at: Option<Instant>,
-    /// A value above which all blocks of this epoch are known to lie.
-    floor: Option<i64>,
-}
-
-/// Exclusive access to this node's block for one column.
-struct Sequence<'t> {
-    table: &'t Table,
-    id: CounterId,
-    value_max: i64,
-    block: OwnedMutexGuard<Block>,
+struct Counter {
+    /// The callers who will share the next request, each with the number of values that it needs.
+    waiting: Mutex<Vec<(usize, oneshot::Sender<Vec<i64>>)>>,
+    /// The values that `cache` lets the node keep. Its holder sends the request.
+    cached: tokio::sync::Mutex<Block>,
+    /// An epoch, and a value that all its further values are known to follow.
+    floor: Mutex<Option<(i64, i64)>>,
 }
 
 impl TypedTables {
-    /// Returns ascending values for an identity column, which no other call returns.
+    /// Returns values for an identity column, which no other call returns. Unless the identity has a
+    /// cache, they follow those of all calls that have ended, on any node.
     ///
     /// # Errors
     /// [`RequestError::Violation`] if the column has run out of values,
     /// [`RequestError::TableDropped`] if the table or the identity is gone,
-    /// [`RequestError::NotPermitted`] without the permission `write`, or any error of writing to
-    /// the meta shard.
+    /// [`RequestError::NotPermitted`] without the permission `write`, or any error of reaching the
+    /// meta shard.
     pub fn next_identities<'a>(
         &'a self,
         table: &'a Table,
@@ -72,24 +62,40 @@ impl TypedTables {
     ) -> BoxFuture<'a, Result<Vec<i64>, RequestError>> {
         Box::pin(async move {
             self.catalog.check_writer(&table.name)?;
-            let mut sequence = self.sequence(table, column).await?;
-            let mut values = Vec::new();
-            while values.len() < count {
-                let missing = count - values.len();
-                if sequence.block.unused.is_empty() {
-                    Box::pin(self.reserve(&mut sequence, missing)).await?;
-                }
-                if sequence.block.unused.is_empty() {
-                    return Err(sequence.exhausted(column));
-                }
-                values.extend(sequence.block.unused.by_ref().take(missing).map(|it| it + 1));
+            let (draw, counter) = self.counter(table, column).await?;
+            let sharing = timeout_at(context::deadline(), self.share(&counter, draw, count));
+            let values = sharing.await.or(Err(BUSY))??;
+            if values.len() == count {
+                return Ok(values);
             }
-            Ok(values)
+            let message = format!("the sequence of {column:?} has reached its last value");
+            let error = Error::new(SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message);
+            Err(violation(&error.with_table(&table.name).with_column(column), &[]).into())
+        })
+    }
+
+    /// Returns the state of an identity column.
+    ///
+    /// # Errors
+    /// As [`TypedTables::next_identities`], but the caller needs only to see the table.
+    pub fn counted<'a>(
+        &'a self,
+        table: &'a Table,
+        column: &'a str,
+    ) -> BoxFuture<'a, Result<Counted, RequestError>> {
+        Box::pin(async move {
+            let (draw, _) = self.counter(table, column).await?;
+            let last = self.ask_leader(draw).await?.after;
+            let steps = draw.identity.steps;
+            let is_called = last != draw.identity.before_start()
+                && steps.later(last, steps.first(draw.ty)) == last;
+            let last_value = if is_called { last } else { last.saturating_add(steps.increment) };
+            Ok(Counted { last_value, is_called })
         })
     }
 
     /// Makes an identity column continue with `next`, or else with its start. When this returns, no
-    /// node draws from an older block.
+    /// node draws an earlier value.
     ///
     /// # Errors
     /// As [`TypedTables::next_identities`], but the caller needs the permission `manage`.
@@ -99,16 +105,36 @@ impl TypedTables {
         column: &'a str,
         next: Option<i64>,
     ) -> BoxFuture<'a, Result<(), RequestError>> {
-        Box::pin(async move {
-            self.catalog.check_rules_change(&table.name).await?;
-            self.catalog.check_changeable()?;
-            let write = self.sequence(table, column).await?.write(CounterChange::Restart(next));
-            if self.catalog.change_audited(&write).await.map_err(after_change)? != MetaReply::Done {
-                return Err(outdated(table));
-            }
-            self.announce_counters().await;
-            Ok(())
-        })
+        Box::pin(self.reset(table, column, CounterChange::Restart(next)))
+    }
+
+    /// Like [`TypedTables::restart_identity`], but continues after a value.
+    ///
+    /// # Errors
+    /// As [`TypedTables::restart_identity`].
+    pub fn set_identity<'a>(
+        &'a self,
+        table: &'a Table,
+        column: &'a str,
+        last: i64,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(self.reset(table, column, CounterChange::Set(last)))
+    }
+
+    async fn reset(
+        &self,
+        table: &Table,
+        column: &str,
+        step: CounterChange,
+    ) -> Result<(), RequestError> {
+        self.catalog.check_rules_change(&table.name).await?;
+        self.catalog.check_changeable()?;
+        let write = self.counter(table, column).await?.0.write(&table.name, step);
+        if self.catalog.change_audited(&write).await.map_err(after_change)? != MetaReply::Done {
+            return Err(outdated(table.id));
+        }
+        self.announce_counters().await;
+        Ok(())
     }
 
     /// Waits until no node draws from a block that was invalidated before the call.
@@ -119,7 +145,7 @@ impl TypedTables {
         self.meta.announce().await;
     }
 
-    /// Makes an identity column continue above a value that a row is about to be given.
+    /// Makes an identity column continue after a value that a row is about to be given.
     /// Other nodes are certain to do so only after [`TypedTables::announce_counters`].
     ///
     /// # Errors
@@ -132,102 +158,144 @@ impl TypedTables {
     ) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             self.catalog.check_writer(&table.name)?;
-            let mut sequence = self.sequence(table, column).await?;
+            let (draw, counter) = self.counter(table, column).await?;
+            let steps = draw.identity.steps;
+            let is_passed = counter.floor.lock().is_some_and(|(epoch, floor)| {
+                epoch >= draw.epoch && steps.later(floor, used) == floor
+            });
             // A value that does not fit the column is never stored, and must not exhaust it.
-            if sequence.block.floor >= Some(used) || used > sequence.value_max {
+            if is_passed || used > steps.max(draw.ty) {
                 return Ok(());
             }
-            let write = sequence.write(CounterChange::Raise(used));
+            let write = draw.write(&table.name, CounterChange::Raise(used));
             if self.meta.change(&write).await.map_err(definite)? != MetaReply::Done {
-                return Err(outdated(table));
+                return Err(outdated(table.id));
             }
-            let CounterId { family, column } = sequence.id;
+            let CounterId { family, column } = draw.id;
             let epoch = self.meta.cluster.known_state()?.rules.typed.epoch(family, column);
-            *sequence.block = Block { epoch, floor: Some(used), ..Block::default() };
+            *counter.floor.lock() = Some((epoch, used));
             Ok(())
         })
     }
 
-    async fn sequence<'t>(
+    /// Returns a request for no values, and this node's part of the counter.
+    async fn counter(
         &self,
-        table: &'t Table,
+        table: &Table,
         column: &str,
-    ) -> Result<Sequence<'t>, RequestError> {
+    ) -> Result<(Draw, Arc<Counter>), RequestError> {
+        self.meta.confirm().await.map_err(definite)?;
         let state = self.meta.cluster.known_state()?;
         let rules = state.typed.get(&table.id).into_iter().chain(state.enforced_rule(table.id));
-        let mut columns = rules.filter_map(|rule| rule.schema.column(column));
-        let column = columns.rfind(|it| it.identity.is_some()).ok_or_else(|| outdated(table))?;
+        let columns = rules.filter_map(|rule| rule.schema.column(column));
+        let found = columns.filter_map(|it| Some((it, it.identity?))).next_back();
+        let (column, identity) = found.ok_or_else(|| outdated(table.id))?;
         let id = CounterId { family: state.rules.typed.family(table.id), column: column.id.0 };
-        self.meta.confirm().await.map_err(definite)?;
-        let locking = self.reservations.block(id, &state).lock_owned();
-        let mut block = timeout_at(context::deadline(), locking).await.or(Err(BUSY))?;
-        let epoch = self.meta.cluster.known_state()?.rules.typed.epoch(id.family, id.column);
-        if block.epoch < epoch {
-            *block = Block { epoch, ..Block::default() };
-        }
-        Ok(Sequence { table, id, value_max: value_max(column), block })
+        let epoch = state.rules.typed.epoch(id.family, id.column);
+        let draw = Draw { id, table: table.id, epoch, identity, ty: column.ty, count: 0 };
+        Ok((draw, self.reservations.counter(id, &state)))
     }
 
-    async fn reserve(
+    /// Returns up to `count` values. One request serves all callers who have arrived before it is
+    /// sent, and no later one, whose values must follow those that other nodes got meanwhile.
+    async fn share(
         &self,
-        sequence: &mut Sequence<'_>,
-        missing: usize,
-    ) -> Result<(), RequestError> {
-        // A recovery must first skip the values whose reservations it has lost.
-        self.catalog.check_changeable()?;
-        let size = sequence.next_size();
-        let count = u32::try_from(missing).unwrap_or(u32::MAX).max(size);
-        let write = sequence.write(CounterChange::Reserve(count));
-        let reply = self.meta.change(&write).await.map_err(definite)?;
-        let MetaReply::Reserved { after, last, epoch } = reply else {
-            return Err(outdated(sequence.table));
+        counter: &Counter,
+        draw: Draw,
+        count: usize,
+    ) -> Result<Vec<i64>, RequestError> {
+        loop {
+            let (sender, mut receiver) = oneshot::channel();
+            counter.waiting.lock().push((count, sender));
+            let mut cached = tokio::select! {
+                biased;
+                values = &mut receiver => match values {
+                    Ok(values) => return Ok(values),
+                    // The caller who has sent the request has failed, or was canceled.
+                    Err(_) => continue,
+                },
+                cached = counter.cached.lock() => cached,
+            };
+            let mut waiting = std::mem::take(&mut *counter.waiting.lock());
+            waiting.retain(|(_, sender)| !sender.is_closed());
+            let epoch =
+                self.meta.cluster.known_state()?.rules.typed.epoch(draw.id.family, draw.id.column);
+            let total = waiting.iter().map(|(count, _)| count).sum();
+            let mut values =
+                self.fetch(&mut cached, Draw { epoch, ..draw }, total).await?.into_iter();
+            for (count, sender) in waiting {
+                _ = sender.send(values.by_ref().take(count).collect());
+            }
+            if let Ok(values) = receiver.try_recv() {
+                return Ok(values);
+            }
+        }
+    }
+
+    /// Returns fewer values than `count` only if the sequence is exhausted.
+    async fn fetch(
+        &self,
+        cached: &mut Block,
+        draw: Draw,
+        count: usize,
+    ) -> Result<Vec<i64>, RequestError> {
+        let steps = draw.identity.steps;
+        let mut values = Vec::with_capacity(count);
+        while values.len() < count {
+            let missing = u32::try_from(count - values.len()).unwrap_or(u32::MAX);
+            if !cached.serves(&draw) || cached.unused.count == 0 {
+                // A recovery must first skip the values whose reservations it has lost.
+                self.catalog.check_changeable()?;
+                let draw = Draw { count: missing.max(steps.cache), ..draw };
+                if self.meta.cluster.known_state()?.level >= Level::SPILLS {
+                    *cached = Block::of(&draw, self.ask_leader(draw).await?);
+                } else {
+                    // The leader may have an older version, which does not know the request.
+                    let reply =
+                        self.meta.change(&cached.reservation(&draw)).await.map_err(definite)?;
+                    cached
+                        .refill(&draw, &reply)
+                        .then_some(())
+                        .ok_or_else(|| outdated(draw.table))?;
+                }
+            }
+            let run = cached.unused.take(missing, steps.increment);
+            if run.count == 0 {
+                break;
+            }
+            values.extend(run.values(steps.increment));
+        }
+        Ok(values)
+    }
+
+    async fn ask_leader(&self, draw: Draw) -> Result<Run, RequestError> {
+        let request = serde_json::to_vec(&draw).map_err(RequestError::internal)?.into();
+        let read = ShardRead {
+            service: draws::SERVICE_ID,
+            request,
+            consistency: Consistency::Linearizable,
         };
-        let reserved_at = Some(Instant::now());
-        *sequence.block = Block { epoch, unused: after..last, size, reserved_at, floor: None };
-        Ok(())
+        let reply = self.meta.router.read(ShardId::META, read, context::deadline()).await;
+        let run: Option<Run> =
+            serde_json::from_slice(&reply.map_err(definite)?).map_err(RequestError::internal)?;
+        run.ok_or_else(|| outdated(draw.table))
     }
 }
 
 impl Reservations {
-    fn block(&self, id: CounterId, state: &ClusterState) -> Arc<Mutex<Block>> {
-        let mut blocks = self.0.lock();
-        if let Some(block) = blocks.get(&id) {
-            return Arc::clone(block);
+    fn counter(&self, id: CounterId, state: &ClusterState) -> Arc<Counter> {
+        let mut counters = self.0.lock();
+        if let Some(counter) = counters.get(&id) {
+            return Arc::clone(counter);
         }
         let families: HashSet<_> =
             state.typed.keys().map(|it| state.rules.typed.family(*it)).collect();
-        blocks.retain(|other, _| families.contains(&other.family));
-        Arc::clone(blocks.entry(id).or_default())
-    }
-}
-
-impl Sequence<'_> {
-    fn next_size(&self) -> u32 {
-        let is_busy = self.block.reserved_at.is_some_and(|at| at.elapsed() < BLOCK_LIFE_MIN);
-        let wanted = if is_busy { self.block.size * 2 } else { BLOCK_VALUES };
-        let share = u32::try_from(self.value_max / BLOCKS_MIN).unwrap_or(u32::MAX);
-        wanted.min(share).min(BLOCK_VALUES_MAX)
-    }
-
-    fn write(&self, step: CounterChange) -> MetaWrite {
-        let name = self.table.name.clone();
-        write_of(TypedChange::Count { name, table: self.table.id, column: self.id.column, step })
-    }
-
-    fn exhausted(&self, column: &str) -> RequestError {
-        RequestError::Violation(Box::new(Violation {
-            state: "2200H".to_owned(),
-            table: self.table.name.clone(),
-            key: String::new(),
-            column: Some(column.to_owned()),
-            constraint: None,
-            message: format!("the identity {column:?} has reached its maximum, {}", self.value_max),
-            detail: None,
-        }))
+        counters.retain(|other, _| families.contains(&other.family));
+        Arc::clone(counters.entry(id).or_default())
     }
 }
 
 /// The error after which a caller looks up the table and its schema again.
-const fn outdated(table: &Table) -> RequestError {
-    RequestError::TableDropped { id: table.id }
+const fn outdated(id: TableId) -> RequestError {
+    RequestError::TableDropped { id }
 }

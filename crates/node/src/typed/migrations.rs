@@ -8,6 +8,7 @@ use breccia_meta::rules::typed::{Rename, Switch, TypedChange};
 use breccia_meta::rules::{PassId, PassOrigin};
 use breccia_meta::{MetaRefusal, MetaReply};
 use breccia_schema::Schema;
+use breccia_types::access::RoleChange;
 use breccia_types::{RequestError, TableId, Timestamp};
 use futures::future::BoxFuture;
 
@@ -18,13 +19,14 @@ use crate::base::outcome::definite;
 
 impl BlockTables {
     /// Collects the definitions of a block. Returns `None` if a table that must be empty is not.
-    /// Writes to such tables wait from now on.
+    /// Writes to such tables wait from now on. The drafts of the `entailed` tables need no permission.
     ///
     /// # Errors
     /// [`RequestError::NotPermitted`], or any error of writing to the shards.
     pub fn migration<'a>(
         &'a self,
         names: &'a TableNames,
+        entailed: &'a BTreeSet<TableId>,
     ) -> BoxFuture<'a, Result<Option<Migration>, RequestError>> {
         Box::pin(async move {
             let tables = &self.tables;
@@ -47,7 +49,9 @@ impl BlockTables {
             }
             let mut alterations = Vec::new();
             for (table, name) in Vec::from_iter(names.altered()) {
-                tables.catalog.check_rules_change(name).await?;
+                if !entailed.contains(&table) {
+                    tables.catalog.check_rules_change(name).await?;
+                }
                 alterations.extend(self.alteration(names, table));
             }
             Ok(Some(Migration {
@@ -55,6 +59,7 @@ impl BlockTables {
                 renames: renames(names),
                 alterations,
                 leases: leases(names).filter(|it| it.is_sent()).map(|it| it.id).collect(),
+                roles: names.roles.clone(),
             }))
         })
     }
@@ -206,5 +211,10 @@ fn describe(migration: &Migration) -> String {
         migration.alterations.iter().map(|it| format!("alter table {}", it.origin.name));
     let renames =
         migration.renames.iter().map(|it| format!("rename table {} to {}", it.from, it.to));
-    Vec::from_iter(switches.chain(renames).chain(alterations)).join(", ")
+    let roles = migration.roles.iter().map(|change| match change {
+        RoleChange::Create(name) => format!("create user {name}"),
+        RoleChange::Remove(name) => format!("remove user {name}"),
+        RoleChange::Change(name, change) => format!("change user {name}: {}", change.action()),
+    });
+    Vec::from_iter(switches.chain(renames).chain(alterations).chain(roles)).join(", ")
 }

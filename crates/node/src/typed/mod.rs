@@ -14,16 +14,17 @@ use breccia_meta::rules::typed::TypedChange;
 pub use breccia_meta::rules::typed::migrations::Migration;
 pub use breccia_meta::rules::typed::{Definition, RestoredSchema};
 use breccia_meta::{MetaRefusal, MetaReply, MetaWrite};
-use breccia_schema::{Change, Error, Schema, SqlState, violation};
+use breccia_schema::{Change, Error, Object, Schema, SqlState, violation};
 use breccia_shard::rules::TableRules;
 use breccia_types::limits::{FEED_RETENTION_MIN, KEPT_FOR_MAX};
 use breccia_types::redis::Database;
-use breccia_types::table::{RowKind, check_name, staged_name};
+use breccia_types::table::{RowKind, check_name, check_object_name, staged_name};
 use breccia_types::{RequestError, ShardId, Table, TableId, TableOptions};
 use futures::future::BoxFuture;
 
 pub use self::blocks::{BlockTables, CopyPurpose};
 pub use self::copies::PrivateCopy;
+pub use self::identities::Counted;
 pub(crate) use self::identities::Reservations;
 use crate::base::catalog::Catalog;
 use crate::base::context;
@@ -81,7 +82,7 @@ impl TypedTables {
         exported: RestoredSchema,
     ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
-            let RestoredSchema { schema, counters } = exported;
+            let RestoredSchema { schema, counters } = standalone(exported);
             let definition = Definition { options, schema: schema.clone(), feed: None };
             let table = self.create(name, definition).await?;
             for column in schema.columns.iter().filter(|column| column.identity.is_some()) {
@@ -166,7 +167,7 @@ impl TypedTables {
                 None if live.or(state.schema(staged)).is_none() => return Ok(()),
                 None => {}
             }
-            let restored = restored.map(Box::new);
+            let restored = restored.map(standalone).map(Box::new);
             let restore = TypedChange::Restore { name: name.to_owned(), staged, restored };
             self.switch_all(restore, std::slice::from_ref(&copy.name)).await
         })
@@ -186,7 +187,11 @@ impl TypedTables {
         definition: &Definition,
     ) -> Result<(), RequestError> {
         self.catalog.check_rules_change(name).await?;
-        check_name(name)?;
+        if definition.schema.object == Some(Object::Namespace) {
+            check_object_name(name)?;
+        } else {
+            check_name(name)?;
+        }
         definition.options.check()?;
         check_schema(&definition.options, &definition.schema)?;
         if definition.feed.is_some_and(|it| !(FEED_RETENTION_MIN..=KEPT_FOR_MAX).contains(&it)) {
@@ -256,6 +261,14 @@ impl TypedTables {
             Ok::<_, RequestError>(reply)
         }));
         switching.await.unwrap_or(Err(RequestError::ShuttingDown)).map_err(after_change)
+    }
+}
+
+/// Removes what refers to other tables, which an export or the restore of one table does not bring.
+fn standalone(restored: RestoredSchema) -> RestoredSchema {
+    RestoredSchema {
+        schema: Schema { object: None, owner: None, ..restored.schema.unlinked() },
+        ..restored
     }
 }
 

@@ -227,6 +227,7 @@ impl<'a> Connection<'a> {
 
     fn context(&mut self) -> Context {
         Context {
+            interval_style: Default::default(),
             transaction_time: self.transaction().started_at,
             statement_time: self.statement_time,
             zone: self.settings.values().zone.clone(),

@@ -148,8 +148,8 @@ fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, MetaError> {
 fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaReply, MetaError> {
     let (now, level) = (transaction.timestamp(), level_in(transaction)?);
     let mut records = Records::new(transaction);
-    if write.redefines_tables() && records.has_prepared_migration()? {
-        return Ok(refused(MetaRefusal::Migrating));
+    if let Some(refusal) = obstacle_to(&records, &write)? {
+        return Ok(refusal);
     }
     let refusal = match write {
         MetaWrite::Register { member } => register(&mut records, member)?,
@@ -216,6 +216,20 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         MetaWrite::FinishDrop { table } => finish_drop(&mut records, table, now).map(|()| None)?,
     };
     Ok(refusal.map_or(MetaReply::Done, refused))
+}
+
+/// Returns the rejection of a change that SQL's definitions do not allow now.
+fn obstacle_to(
+    records: &Records<'_, '_>,
+    write: &MetaWrite,
+) -> Result<Option<MetaReply>, MetaError> {
+    if write.redefines_tables() && records.has_prepared_migration()? {
+        return Ok(Some(refused(MetaRefusal::Migrating)));
+    }
+    let (MetaWrite::BeginDrop { name } | MetaWrite::BeginDropKeepingGrants { name }) = write else {
+        return Ok(None);
+    };
+    records.table(name)?.map_or(Ok(None), |table| rules::typed::bound_by_sql(records, &table))
 }
 
 const fn refused(refusal: MetaRefusal) -> MetaReply {

@@ -250,7 +250,8 @@ impl ClusterState {
         let tables = load_all::<Table>(shard, records::TABLES)?;
         let functions = load_all::<Function>(shard, records::FUNCTIONS)?;
         let schemas = load_all::<StoredSchema>(shard, records::SCHEMAS)?;
-        let users = load_all::<User>(shard, records::USERS)?;
+        let mut users = load_all::<User>(shard, records::USERS)?;
+        crate::users::inherit(&mut users);
         let users: Vec<_> = users.into_iter().map(Arc::new).collect();
         let of_user = |user: &Arc<User>| {
             let user = Arc::clone(user);

@@ -1,7 +1,8 @@
 //! Changes to users, permissions and the cluster's CAs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use breccia_types::access::RoleChange;
 use breccia_types::limits::USERS_MAX;
 use breccia_types::{AccessMode, Authorities, User, UserChange};
 
@@ -24,8 +25,64 @@ pub(crate) fn remove(records: &mut Records<'_, '_>, name: &str) -> Refusal {
     if leaves_no_admin(records, records.access()?, name, None)? {
         return Ok(Some(MetaRefusal::NoAdmin));
     }
+    delete(records, name).map(|()| None)
+}
+
+/// Deletes a user, whose members must not inherit from a later one with that name.
+pub(crate) fn delete(records: &mut Records<'_, '_>, name: &str) -> Result<(), MetaError> {
     records.delete_user(name);
-    Ok(None)
+    for mut member in records.users()? {
+        if member.groups.iter().any(|group| group == name) {
+            member.groups.retain(|group| group != name);
+            records.put_user(&member);
+        }
+    }
+    Ok(())
+}
+
+/// The users that some changes affect, with `None` for a removed one.
+type Changed = BTreeMap<String, Option<User>>;
+
+/// Computes the result of a transaction's changes, or the reason for rejecting them.
+pub(crate) fn changed_by(
+    records: &Records<'_, '_>,
+    changes: &[RoleChange],
+) -> Result<Result<Changed, String>, MetaError> {
+    let mut changed = Changed::new();
+    if changes.is_empty() {
+        return Ok(Ok(changed));
+    }
+    let mut all = BTreeMap::from_iter(records.users()?.into_iter().map(|it| (it.name.clone(), it)));
+    let before = all.clone();
+    if let Err(reason) = changes.iter().try_for_each(|change| change.apply(&mut all)) {
+        return Ok(Err(reason));
+    }
+    if records.access()? == AccessMode::Required && !all.values().any(User::is_admin) {
+        return Ok(Err("no administrator would be left".to_owned()));
+    }
+    changed
+        .extend(before.keys().filter(|name| !all.contains_key(*name)).map(|it| (it.clone(), None)));
+    all.retain(|name, user| before.get(name) != Some(user));
+    changed.extend(all.into_iter().map(|(name, user)| (name, Some(user))));
+    Ok(Ok(changed))
+}
+
+/// Gives each user the permissions of all groups that the user belongs to, directly or not.
+pub(crate) fn inherit(users: &mut [User]) {
+    let by_name = BTreeMap::from_iter(users.iter().map(|user| (user.name.as_str(), user)));
+    let inherited = Vec::from_iter(users.iter().map(|user| {
+        let mut seen = BTreeSet::from([&user.name]);
+        let mut pending = Vec::from_iter(&user.groups);
+        let mut grants = Vec::new();
+        while let Some(name) = pending.pop() {
+            if let Some(group) = by_name.get(name.as_str()).filter(|_| seen.insert(name)) {
+                grants.extend(group.grants.iter().cloned());
+                pending.extend(&group.groups);
+            }
+        }
+        grants
+    }));
+    users.iter_mut().zip(inherited).for_each(|(user, grants)| user.inherited = grants);
 }
 
 pub(crate) fn change(records: &mut Records<'_, '_>, name: &str, change: UserChange) -> Refusal {

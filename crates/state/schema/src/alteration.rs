@@ -6,8 +6,9 @@ use crate::column::is_text;
 use crate::schema::duplicate_column;
 use crate::unique::take_id;
 use crate::{
-    Change, Check, Column, ColumnDefault, ColumnId, Error, Identity, Key, Lineage, Modifier,
-    Result, Rewrite, Schema, SqlState, Type,
+    Change, Check, Column, ColumnDefault, ColumnId, Comment, Commented, Domain, Error, ForeignKey,
+    Generation, Identity, IndexForm, Key, Lineage, Modifier, Object, Referrer, Result, Rewrite,
+    Schema, SqlIndex, SqlState, Type,
 };
 
 /// One action of an `alter table`.
@@ -36,18 +37,38 @@ pub enum Alteration {
     ValidateCheck { name: String },
     /// Adds a check, whose program uses the positions after the preceding alterations.
     AddCheck(Check),
-    /// Drops a check, a unique constraint or index, or the primary key.
+    /// Drops a constraint or an index.
     DropConstraint { name: String },
-    /// Renames a check, a unique constraint or index, or the primary key.
+    /// Renames a constraint or an index.
     RenameConstraint { from: String, to: String },
     /// Replaces the text of a check, after one of its columns was renamed.
     RewordCheck { name: String, sql: String },
     /// Adds a primary key with this constraint name.
     AddPrimaryKey { name: String, columns: Vec<String> },
     /// Adds a unique constraint, or a unique index.
-    AddUnique { name: String, columns: Vec<String>, is_constraint: bool },
+    AddUnique { name: String, form: IndexForm, is_constraint: bool },
     /// Turns a unique index into a constraint with this name.
     AdoptUnique { index: String, name: String },
+    /// Adds an index that is not unique.
+    AddIndex(SqlIndex),
+    /// Replaces the texts or the types in an index's definition, which must keep its meaning.
+    RewordIndex { name: String, form: IndexForm },
+    /// Adds a foreign key, or replaces the one with its id. The caller checks the rows.
+    PutForeignKey(ForeignKey),
+    /// Makes the table the parent of a foreign key.
+    AddReferrer(Referrer),
+    /// Removes the parent's half of the foreign key with this id.
+    DropReferrer(u64),
+    /// Sets or drops the domain of a column.
+    SetDomain { name: String, domain: Option<Box<Domain>> },
+    /// Replaces the text of a generated column's expression, or makes the column an ordinary one.
+    RewordGeneration { name: String, generation: Option<Box<Generation>> },
+    /// Replaces the definition of a view, a sequence or a type.
+    SetObject(Object),
+    /// Sets or drops a comment.
+    SetComment { on: Commented, text: Option<String> },
+    /// Records the owner.
+    SetOwner(String),
 }
 
 /// The new schema, while alterations are applied to it.
@@ -123,9 +144,8 @@ impl Draft {
             Alteration::ValidateCheck { name } => {
                 self.needs_check |= std::mem::take(&mut self.check(&name)?.is_not_valid);
             }
-            Alteration::AddUnique { name, columns, is_constraint } => {
-                let columns = self.ids(&columns)?;
-                self.schema.add_unique(name, columns, is_constraint);
+            Alteration::AddUnique { name, form, is_constraint } => {
+                self.schema.add_unique(name, form, is_constraint);
                 self.needs_check = true;
             }
             Alteration::AdoptUnique { index, name } => {
@@ -146,11 +166,60 @@ impl Draft {
                 self.schema.key = Key::Columns { name, columns };
                 self.needs_copy = true;
             }
+            other => self.describe(other)?,
+        }
+        Ok(())
+    }
+
+    /// Applies the alterations that leave the columns and the keys as they are.
+    fn describe(&mut self, alteration: Alteration) -> Result<()> {
+        let schema = &mut self.schema;
+        match alteration {
+            Alteration::AddIndex(index) => schema.indexes.push(index),
+            Alteration::RewordIndex { name, form } => {
+                if let Some(unique) = schema.uniques.iter_mut().find(|it| it.name == name) {
+                    unique.form = Some(Box::new(form));
+                } else if let Some(index) = schema.indexes.iter_mut().find(|it| it.name == name) {
+                    index.form = form;
+                }
+            }
+            Alteration::PutForeignKey(key) => {
+                match schema.foreign_keys.iter_mut().find(|own| own.id == key.id) {
+                    Some(own) => *own = key,
+                    None => schema.foreign_keys.push(key),
+                }
+            }
+            Alteration::AddReferrer(referrer) => schema.referrers.push(referrer),
+            Alteration::DropReferrer(id) => schema.referrers.retain(|it| it.id != id),
+            Alteration::SetDomain { name, domain } => self.column(&name)?.domain = domain,
+            Alteration::RewordGeneration { name, generation } => {
+                self.column(&name)?.generation = generation;
+            }
+            Alteration::SetObject(object) => schema.object = Some(object),
+            Alteration::SetComment { on, text } => {
+                schema.comments.retain(|comment| comment.on != on);
+                schema.comments.extend(text.map(|text| Comment { on, text }));
+            }
+            Alteration::SetOwner(owner) => schema.owner = Some(owner),
+            _ => return Err(Error::internal("an alteration was not applied")),
         }
         Ok(())
     }
 
     fn rename_constraint(&mut self, from: &str, to: String) -> Result<()> {
+        for comment in &mut self.schema.comments {
+            if let Commented::Constraint(name) | Commented::Index(name) = &mut comment.on
+                && name == from
+            {
+                name.clone_from(&to);
+            }
+        }
+        let keys = self.schema.foreign_keys.iter_mut().map(|key| &mut key.name);
+        let mut names = keys.chain(self.schema.indexes.iter_mut().map(|index| &mut index.name));
+        if let Some(name) = names.find(|name| *name == from) {
+            *name = to;
+            return Ok(());
+        }
         match &mut self.schema.key {
             Key::Columns { name, .. } | Key::Template { name, .. } if name == from => *name = to,
             _ => match self.schema.uniques.iter_mut().find(|unique| unique.name == from) {
@@ -162,8 +231,15 @@ impl Draft {
     }
 
     fn drop_constraint(&mut self, name: &str) -> Result<()> {
+        self.schema.comments.retain(|comment| {
+            !matches!(&comment.on, Commented::Constraint(on) | Commented::Index(on) if on == name)
+        });
         if self.schema.key.name() == Some(name) {
             self.drop_key();
+        } else if let Some(at) = self.schema.foreign_keys.iter().position(|it| it.name == name) {
+            self.schema.foreign_keys.remove(at);
+        } else if let Some(at) = self.schema.indexes.iter().position(|it| it.name == name) {
+            self.schema.indexes.remove(at);
         } else if let Some(position) = self.schema.uniques.iter().position(|it| it.name == name) {
             self.schema.uniques.remove(position);
         } else {
@@ -194,7 +270,13 @@ impl Draft {
         let dropped = self.schema.columns.remove(position);
         self.schema.dropped_names.extend(dropped.lineage.json_name(name).map(str::to_owned));
         self.schema.is_packed = true;
-        self.schema.uniques.retain(|unique| !unique.columns.contains(&dropped.id));
+        let id = dropped.id;
+        self.schema.uniques.retain(|unique| !unique.to_form().uses(id));
+        self.schema.indexes.retain(|index| !index.form.uses(id));
+        self.schema.foreign_keys.retain(|key| !key.columns.contains(&id));
+        self.schema
+            .comments
+            .retain(|it| it.on != Commented::Column(id) && it.on != Commented::Sequence(id));
         self.schema.checks.retain(|check| !check.program.columns().contains(&position));
         for check in &mut self.schema.checks {
             check.program.close_gap(position);
@@ -204,6 +286,11 @@ impl Draft {
 
     fn retype(&mut self, name: &str, ty: Type, modifier: Modifier) -> Result<()> {
         let position = self.position(name)?;
+        let column = self.column(name)?;
+        if is_same_enum(column.ty, ty) {
+            column.ty = ty;
+            return Ok(());
+        }
         if self.schema.checks.iter().any(|check| check.program.columns().contains(&position)) {
             return Err(Error::unsupported("changing the type of a column that a check reads"));
         }
@@ -250,9 +337,10 @@ impl Draft {
                     Some(json) => new.verify(json)?,
                     None => self.needs_check |= new.is_not_null,
                 }
+                self.needs_check |= new.domain.is_some();
                 continue;
             };
-            self.needs_check |= new.is_not_null && !old.is_not_null;
+            self.needs_check |= (new.is_not_null && !old.is_not_null) || restricts_domain(old, new);
             if !keeps_members(old, new) {
                 self.needs_check = true;
                 rewrites.push(Rewrite::Cast { column, from: old.ty, modifier: old.modifier });
@@ -302,8 +390,28 @@ fn keeps_members(old: &Column, new: &Column) -> bool {
     } else if is_text(old.ty) && is_text(new.ty) {
         old.modifier.length().unwrap_or(i32::MAX) <= new.modifier.length().unwrap_or(i32::MAX)
     } else {
-        old.ty == new.ty && old.modifier == new.modifier
+        (old.ty == new.ty && old.modifier == new.modifier) || is_same_enum(old.ty, new.ty)
     }
+}
+
+/// Whether `new` is the enum `old` with another name or more labels.
+fn is_same_enum(old: Type, new: Type) -> bool {
+    old.oid() == new.oid()
+        && old
+            .enumeration()
+            .zip(new.enumeration())
+            .is_some_and(|(old, new)| old.labels.iter().all(|label| new.position(label).is_some()))
+}
+
+/// Whether the new column's domain has a constraint that the values need not satisfy.
+fn restricts_domain(old: &Column, new: &Column) -> bool {
+    let old = old.domain.as_ref();
+    new.domain.as_ref().is_some_and(|new| {
+        let had = |check: &Check| {
+            old.is_some_and(|it| it.checks.iter().any(|it| it.program == check.program))
+        };
+        (new.is_not_null && old.is_none_or(|it| !it.is_not_null)) || !new.checks.iter().all(had)
+    })
 }
 
 fn undefined_column(name: &str) -> Error {

@@ -71,7 +71,7 @@ impl Column {
 
     /// Appends the column's default, or null. `now` is read in UTC.
     pub fn encode_default(&self, now: breccia_types::Timestamp, out: &mut String) -> Result<()> {
-        match self.default.as_ref().map(|default| &default.kind) {
+        match self.effective_default().map(|default| &default.kind) {
             None => out.push_str("null"),
             Some(DefaultKind::Constant(json)) => out.push_str(json),
             Some(DefaultKind::Uuid) => quote(&generate_key(), out),

@@ -7,6 +7,10 @@
 //! re-exports them. See "API stability" in `docs/rust.md`.
 
 mod column;
+mod foreign_key;
+mod identity;
+mod index;
+mod object;
 mod schema;
 mod shard_key;
 mod unique;
@@ -43,10 +47,14 @@ pub use breccia_types::locator::{Lineage, Locator};
 
 pub use alteration::Alteration;
 pub use change::{Change, Retyping, Rewrite};
-pub use column::{Column, ColumnDefault, ColumnId, DefaultKind, Identity, IdentityKind};
+pub use column::{Column, ColumnDefault, ColumnId, DefaultKind, Generation};
 pub use draft::{committed_revision, is_draft};
 pub use extreme::parse_extreme;
+pub use foreign_key::{ForeignKey, Reaction, Referrer, Timing};
+pub use identity::{Identity, IdentityKind, Steps};
+pub use index::{Formula, IndexForm, IndexKey, KeySource, ReadColumn, SqlIndex};
 pub use key::{KeyCodec, KeyRange, generate_key};
+pub use object::{Comment, Commented, Domain, Object, Reference, SeenColumn, SequenceOwner, View};
 pub use packed::{PackedRow, damaged};
 pub use presenter::Presenter;
 pub use program::{Assignment, Function, Inputs, Program, put_values, take_values};

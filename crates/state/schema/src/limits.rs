@@ -10,7 +10,7 @@ pub const KEY_COLUMNS_MAX: usize = 32;
 pub const CHECKS_MAX: usize = 256;
 
 /// The unique constraints and unique indexes of a table.
-pub const UNIQUES_MAX: usize = 16;
+pub const UNIQUES_MAX: usize = 64;
 
 /// The length of a `character(n)` column, whose padding is added whenever a value is read.
 pub const PADDED_LENGTH_MAX: i32 = 10_000;

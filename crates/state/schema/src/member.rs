@@ -189,6 +189,7 @@ impl Form {
                 return Err(self.mismatch("a string with trailing spaces"));
             }
             Type::TEXT | Type::VARCHAR | Type::BPCHAR => cell.into(),
+            ty if ty.is_enum() => text::parse(cell, ty, &CONTEXT)?,
             Type::FLOAT4 | Type::FLOAT8 => {
                 text::parse(cell, self.ty, &CONTEXT).map_err(|_| Error::out_of_range(self.ty))?
             }

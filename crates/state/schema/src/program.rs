@@ -124,7 +124,9 @@ impl Program {
         match self {
             Self::Constant(value) => values::is_encodable(value),
             Self::Cast { from, to, .. } => function::allows_cast(*from, *to),
-            Self::Fit { ty, .. } | Self::Extreme { ty, .. } => is_storable(*ty),
+            Self::Fit { ty, .. } | Self::Extreme { ty, .. } => {
+                is_storable(*ty) && ty.enumeration().is_none()
+            }
             _ => true,
         }
     }

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use breccia_postgres_values::{quote_identifier, text};
+use breccia_postgres_values::{order, quote_identifier, text};
+use breccia_types::limits::TABLE_INDEXES_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::key::is_key_type;
 use crate::limits::{CHECKS_MAX, COLUMNS_MAX, KEY_COLUMNS_MAX};
 use crate::{
-    CONTEXT, Change, Column, ColumnId, Error, Inputs, Lineage, Program, Result, SqlState, Unique,
-    Value,
+    CONTEXT, Change, Column, ColumnId, Comment, Commented, Error, ForeignKey, Inputs, Lineage,
+    Object, Program, ReadColumn, Referrer, Result, SqlIndex, SqlState, Unique, Value,
 };
 
 /// The names that queries and exports give to the parts of a stored row.
@@ -43,6 +44,24 @@ pub struct Schema {
     /// The names under which JSON rows have the columns that were dropped since.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dropped_names: Vec<String>,
+    /// The foreign keys of which the table is the child, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub foreign_keys: Vec<ForeignKey>,
+    /// The foreign keys of which the table is the parent, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub referrers: Vec<Referrer>,
+    /// The indexes that are neither unique nor plain indexes of the shards.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub indexes: Vec<SqlIndex>,
+    /// What the table stands for, unless it is an ordinary one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object: Option<Object>,
+    /// The comments.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub comments: Vec<Comment>,
+    /// The user who was last made the owner, and thereby got every permission on the table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 /// A check constraint.
@@ -99,20 +118,34 @@ pub struct TemplatePart {
 impl Schema {
     /// Creates the first revision of a schema. The key's columns become `not null`.
     pub fn new(columns: Vec<Column>, checks: Vec<Check>, key: Key) -> Result<Self> {
+        Self { checks, key, ..Self::unchecked(columns) }.completed()
+    }
+
+    /// Creates the first revision of the schema of an object that is not a table.
+    pub fn of_object(object: Object, columns: Vec<Column>) -> Result<Self> {
+        Self { object: Some(object), ..Self::unchecked(columns) }.completed()
+    }
+
+    fn unchecked(columns: Vec<Column>) -> Self {
         let last_column_id = columns.last().map_or(ColumnId(0), |column| column.id);
         Self {
             revision: 1,
             columns,
-            checks,
-            key,
+            checks: Vec::new(),
+            key: Key::Generated,
             last_column_id,
             change: None,
             uniques: Vec::new(),
             last_unique_id: None,
             is_packed: false,
             dropped_names: Vec::new(),
+            foreign_keys: Vec::new(),
+            referrers: Vec::new(),
+            indexes: Vec::new(),
+            object: None,
+            comments: Vec::new(),
+            owner: None,
         }
-        .completed()
     }
 
     /// Returns the schema for a new table, which gets the rows as clients see them.
@@ -139,7 +172,8 @@ impl Schema {
         schema
     }
 
-    pub(crate) fn completed(mut self) -> Result<Self> {
+    /// Makes the key's columns `not null`, sorts the checks, and validates the result.
+    pub fn completed(mut self) -> Result<Self> {
         let key = self.key.columns();
         for column in &mut self.columns {
             column.is_not_null |= key.contains(&column.id);
@@ -155,6 +189,12 @@ impl Schema {
         self.validate_key()?;
         self.validate_checks()?;
         self.validate_uniques()?;
+        self.validate_links()?;
+        if self.indexes.len() > TABLE_INDEXES_MAX {
+            let message = format!("a table can have at most {TABLE_INDEXES_MAX} indexes");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        self.indexes.iter().try_for_each(|index| index.form.validate(self))?;
         match &self.change {
             Some(Change::Check { target } | Change::Rekey { target }) => target.validate(),
             _ => Ok(()),
@@ -174,13 +214,18 @@ impl Schema {
                 return Err(Error::internal("the ids of the columns do not ascend"));
             }
             previous = column.id;
-            if RESERVED_NAMES.contains(&name) {
-                return Err(Error::unsupported(format_args!("a column named \"{name}\"")));
-            }
             if !names.insert(name) {
                 return Err(duplicate_column(name));
             }
+            // The values of a view are never stored.
+            if matches!(self.object, Some(Object::View(_))) {
+                continue;
+            }
+            if RESERVED_NAMES.contains(&name) {
+                return Err(Error::unsupported(format_args!("a column named \"{name}\"")));
+            }
             column.validate()?;
+            column.generation.iter().try_for_each(|it| it.formula.validate(self))?;
         }
         Ok(())
     }
@@ -246,7 +291,49 @@ impl Schema {
         self.columns.get(self.position_of(id)?)
     }
 
-    /// Tests `not null` and the check constraints on a row that has a value for each column.
+    /// The text of a comment, if there is one.
+    pub fn comment(&self, on: &Commented) -> Option<&str> {
+        self.comments.iter().find(|comment| comment.on == *on).map(|it| it.text.as_str())
+    }
+
+    /// Whether [`Schema::check_computed`] has anything to test.
+    pub fn has_computed(&self) -> bool {
+        self.columns.iter().any(|column| column.domain.is_some() || column.generation.is_some())
+            || self.uniques.iter().any(|unique| unique.formulas().next().is_some())
+    }
+
+    /// Tests that a row satisfies its domains, has the values of its generated columns, and lets the
+    /// expressions of its unique indexes be computed. Adds the cost to `spent`.
+    pub fn check_computed(&self, read: &mut ReadColumn<'_>, spent: &mut usize) -> Result<()> {
+        for column in &self.columns {
+            if let Some(domain) = &column.domain {
+                domain.test(column, &read(column.id)?, spent)?;
+            }
+            if let Some(value) = column.generate(read, spent)?
+                && order::key(&value, column.ty) != order::key(&read(column.id)?, column.ty)
+            {
+                let message = format!(
+                    "column \"{}\" is generated, so it must have the value of its expression",
+                    column.name
+                );
+                return Err(
+                    Error::new(SqlState::GENERATED_ALWAYS, message).with_column(&column.name)
+                );
+            }
+        }
+        let mut computed = self.uniques.iter().filter(|it| it.formulas().next().is_some());
+        computed.try_for_each(|unique| unique.keys(self, read, spent).map(drop))
+    }
+
+    /// Returns a reader of a row that has a value for each column.
+    pub fn reader<'a>(&'a self, row: &'a [Value]) -> impl FnMut(ColumnId) -> Result<Value> + 'a {
+        |id| {
+            let value = self.position_of(id).and_then(|position| row.get(position));
+            value.cloned().ok_or_else(|| Error::internal("a row lacks a column"))
+        }
+    }
+
+    /// Tests `not null`, the domains and the checks on a row that has a value for each column.
     pub fn check_row(&self, key: &[u8], row: &[Value]) -> Result<()> {
         for (column, value) in self.columns.iter().zip(row) {
             if column.is_not_null && value.is_null() {
@@ -254,6 +341,7 @@ impl Schema {
             }
         }
         let mut spent = 0;
+        self.check_computed(&mut self.reader(row), &mut spent)?;
         self.checks.iter().try_for_each(|check| check.test(key, row, &mut spent))
     }
 

@@ -10,9 +10,12 @@ use sha2::{Digest, Sha256};
 use crate::limits::{KEY_COLUMNS_MAX, UNIQUES_MAX};
 use crate::row::value_at;
 use crate::schema::{duplicate_column, duplicate_in};
-use crate::{Change, Column, ColumnId, Error, Result, Schema, SqlState, UniqueValue, Value};
+use crate::{
+    Change, Column, ColumnId, Error, Formula, IndexForm, KeySource, ReadColumn, Result, Schema,
+    SqlState, Type, UniqueValue, Value,
+};
 
-/// A unique constraint or a unique index. It ignores rows with a null in any of its columns.
+/// A unique constraint or a unique index. By default, it ignores rows with a null in any key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Unique {
@@ -20,10 +23,13 @@ pub struct Unique {
     pub id: u32,
     /// The name of the constraint or the index.
     pub name: String,
-    /// The columns, in the declared order.
+    /// The columns on which a row's value depends. Those of the keys come first, in their order.
     pub columns: Vec<ColumnId>,
     /// Whether it was declared as a constraint, and not by `create unique index`.
     pub is_constraint: bool,
+    /// The definition, unless it is only the list of columns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub form: Option<Box<IndexForm>>,
 }
 
 impl Unique {
@@ -41,20 +47,70 @@ impl Unique {
         schema: &Schema,
         read: &mut dyn FnMut(usize, &Column) -> Result<Value>,
     ) -> Result<Option<UniqueValue>> {
-        let mut spelled = Vec::new();
-        for &id in &self.columns {
+        let mut read = |id| {
             let found = schema.position_of(id).zip(schema.column_with_id(id));
-            let (position, column) = found.ok_or_else(missing_column)?;
-            let value = read(position, column)?;
-            if value.is_null() {
-                return Ok(None);
-            }
-            order::write_key(&value, column.ty, &mut spelled);
+            found.ok_or_else(missing_column).and_then(|(position, column)| read(position, column))
+        };
+        let Some(keys) = self.keys(schema, &mut read, &mut 0)? else { return Ok(None) };
+        let mut spelled = Vec::new();
+        for (value, ty) in keys {
+            let ty = if ty.enumeration().is_some() {
+                Type { scalar: Type::TEXT.scalar, ..ty }
+            } else {
+                ty
+            };
+            order::write_key(&value, ty, &mut spelled);
         }
         // With a weaker hash, a client could craft a value that conflicts with another's row.
         let hash: [u8; 32] = Sha256::digest(&spelled).into();
         let digest = hash.first_chunk().copied().unwrap_or_default();
         Ok(Some(UniqueValue { constraint: self.id, digest }))
+    }
+
+    /// Returns the keys of a row with their types, unless the index omits the row.
+    pub fn keys(
+        &self,
+        schema: &Schema,
+        read: &mut ReadColumn<'_>,
+        spent: &mut usize,
+    ) -> Result<Option<Vec<(Value, Type)>>> {
+        let type_of = |id| schema.column_with_id(id).map(|it| it.ty).ok_or_else(missing_column);
+        let mut keys = Vec::with_capacity(self.columns.len());
+        if let Some(form) = &self.form {
+            if let Some(predicate) = &form.predicate
+                && predicate.evaluate(read, spent)? != Value::Bool(true)
+            {
+                return Ok(None);
+            }
+            for key in &form.keys {
+                keys.push(match &key.source {
+                    KeySource::Column(id) => (read(*id)?, type_of(*id)?),
+                    KeySource::Expression(formula) => (formula.evaluate(read, spent)?, formula.ty),
+                });
+            }
+        } else {
+            for &id in &self.columns {
+                keys.push((read(id)?, type_of(id)?));
+            }
+        }
+        let keeps_nulls = self.form.as_ref().is_some_and(|form| form.nulls_not_distinct);
+        Ok((keeps_nulls || keys.iter().all(|(value, _)| !value.is_null())).then_some(keys))
+    }
+
+    /// The definition.
+    pub fn to_form(&self) -> IndexForm {
+        self.form.as_deref().cloned().unwrap_or_else(|| IndexForm::plain(&self.columns))
+    }
+
+    /// The expressions among the keys, and the predicate.
+    pub fn formulas(&self) -> impl Iterator<Item = &Formula> {
+        self.form.iter().flat_map(|form| form.formulas())
+    }
+
+    /// Whether no two rows have the same values in [`Unique::columns`], apart from nulls, and
+    /// those values suffice to find a row.
+    pub fn is_on_columns(&self) -> bool {
+        self.formulas().next().is_none()
     }
 
     /// The error `23505`, for a row whose value another row has.
@@ -65,9 +121,12 @@ impl Unique {
 
 impl Schema {
     /// Adds a unique constraint to the schema of a table that does not exist yet.
-    pub fn add_unique(&mut self, name: String, columns: Vec<ColumnId>, is_constraint: bool) {
+    pub fn add_unique(&mut self, name: String, form: IndexForm, is_constraint: bool) {
         let id = take_id(&mut self.last_unique_id);
-        self.uniques.push(Unique { id, name, columns, is_constraint });
+        let columns =
+            if form.formulas().next().is_some() { form.inputs() } else { form.key_columns() };
+        let form = (!form.is_plain()).then(|| Box::new(form));
+        self.uniques.push(Unique { id, name, columns, is_constraint, form });
     }
 
     /// The unique constraints that new rows must satisfy, including those that are being built.
@@ -127,12 +186,18 @@ impl Schema {
     }
 
     fn validate_unique_columns(&self, unique: &Unique) -> Result<()> {
-        if !(1..=KEY_COLUMNS_MAX).contains(&unique.columns.len()) {
+        if let Some(form) = &unique.form {
+            form.validate(self)?;
+            if form.formulas().any(|formula| formula.program.is_none() || !formula.ty.is_ordered())
+            {
+                return Err(Error::unsupported("a unique index on this expression"));
+            }
+        } else if !(1..=KEY_COLUMNS_MAX).contains(&unique.columns.len()) {
             let message = format!("a unique constraint must have 1 to {KEY_COLUMNS_MAX} columns");
             return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
         }
         let mut seen = BTreeSet::new();
-        for &id in &unique.columns {
+        for id in unique.to_form().key_columns() {
             let column = self.column_with_id(id).ok_or_else(missing_column)?;
             if !seen.insert(id) && unique.is_constraint {
                 return Err(duplicate_column(&column.name));

@@ -117,6 +117,12 @@ impl Enforcer {
     /// # Errors
     /// The first violation.
     pub fn admit_write(&mut self, write: &mut KvWrite) -> Checked<()> {
+        if !matches!(write, KvWrite::DropTable { .. } | KvWrite::Batch(_))
+            && let Some(codec) = write.table().and_then(|table| self.codec(table.id))
+        {
+            let key = write.key().map(Bytes::as_ref).unwrap_or_default();
+            codec.schema().check_direct_write().map_err(|error| codec.violation(&error, key))?;
+        }
         // Such a version may or may not become the current one.
         if let KvWrite::Put { table, key, version: Some(_), .. }
         | KvWrite::Delete { table, key, version: Some(_), .. } = &*write

@@ -42,6 +42,7 @@ const EXTREMES: Signatures = &[
     &[P::INTERVAL; 2],
     &[P::RECORD; 2],
     &[P::AnyArray; 2],
+    &[P::AnyEnum; 2],
 ];
 const CONTINUOUS: Signatures = &[
     &[P::FLOAT8; 3],

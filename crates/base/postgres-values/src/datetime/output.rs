@@ -62,6 +62,9 @@ fn write(value: &Value, ty: Type, context: &Context, style: Style, out: &mut Str
             out.push_str(era(date));
         }
         Value::Time(time) => write_clock(time.0, out),
+        _ if context.interval_style == crate::IntervalStyle::Iso8601 => {
+            write_duration(value.interval()?, out)?;
+        }
         _ => write_interval(value.interval()?, out)?,
     }
     Ok(())
@@ -120,6 +123,32 @@ fn write_interval(interval: Interval, out: &mut String) -> Result<()> {
         out.push_str(lead(previous, micros));
         out.push_str(if micros < 0 { "-" } else { "" });
         write_clock(micros, out);
+    }
+    Ok(())
+}
+
+/// Writes an interval as a duration of ISO 8601.
+fn write_duration(interval: Interval, out: &mut String) -> Result<()> {
+    const MINUTE: i64 = 60_000_000;
+    let Interval { months, days, micros } = interval;
+    out.push('P');
+    for (count, unit) in [(months / 12, 'Y'), (months % 12, 'M'), (days, 'D')] {
+        if count != 0 {
+            write!(out, "{count}{unit}")?;
+        }
+    }
+    let is_zero = months == 0 && days == 0 && micros == 0;
+    out.extend((micros != 0 || is_zero).then_some('T'));
+    for (count, unit) in [(micros / MINUTE / 60, 'H'), (micros / MINUTE % 60, 'M')] {
+        if count != 0 {
+            write!(out, "{count}{unit}")?;
+        }
+    }
+    let rest = (micros % MINUTE).abs();
+    if rest != 0 || is_zero {
+        let sign = if micros < 0 { "-" } else { "" };
+        let seconds = format!("{}.{:06}", rest / 1_000_000, rest % 1_000_000);
+        write!(out, "{sign}{}S", seconds.trim_end_matches('0').trim_end_matches('.'))?;
     }
     Ok(())
 }

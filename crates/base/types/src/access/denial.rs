@@ -38,7 +38,7 @@ impl Denial {
         if missing.is_empty() {
             return None;
         }
-        let mut held = user.grants.iter().filter(|grant| {
+        let mut held = user.all_grants().filter(|grant| {
             matches!(grant.right, Right::Read | Right::Write)
                 && grant.on.as_deref().is_none_or(|on| on == table)
         });

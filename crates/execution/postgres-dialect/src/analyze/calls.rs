@@ -7,7 +7,6 @@ use super::analyzer::{Analyzer, Clause, PendingGrouping, Role, check_width};
 use super::containers::{require_ordinary_bounds, restore_vector};
 use super::overloads::{Overload, is_operator, undefined};
 use super::{fail, hints};
-use crate::catalog::Schema;
 use crate::evaluate::types_of;
 use crate::syntax::ast::{Call, Sort};
 use crate::syntax::syntax_error;
@@ -67,7 +66,7 @@ impl<'a> Analyzer<'a> {
             return check_clauses(call, overload.routine).map(|()| overload);
         }
         let schema = schema.unwrap_or(home);
-        if Schema::named(schema).is_none() {
+        if !self.scope.has_schema(schema) {
             return fail(
                 SqlState::INVALID_SCHEMA_NAME,
                 format!("schema \"{schema}\" does not exist"),

@@ -5,7 +5,6 @@ use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value};
 use super::analyzer::{Analyzer, Clause, Role};
 use super::containers::record;
 use super::{fail, hints};
-use crate::catalog::Schema;
 use crate::syntax::ast::{Kind, Name, Node, Position};
 use crate::syntax::{ASOF_HINT, syntax_error};
 use crate::tree::{Column, ColumnId, Expr, ExprKind, When};
@@ -15,7 +14,7 @@ use crate::tree::{Column, ColumnId, Expr, ExprKind, When};
 pub(super) struct Range {
     pub name: Option<String>,
     /// The schema of a table without an alias.
-    pub schema: Option<Schema>,
+    pub schema: Option<String>,
     pub columns: Vec<Named>,
     /// The names of a table's first columns, which its whole row keeps although they have aliases.
     pub own_names: Vec<String>,
@@ -146,7 +145,7 @@ impl<'a> Analyzer<'a> {
                     continue;
                 }
                 if index >= level.first_visible
-                    && (schema.is_none() || schema == range.schema.map(Schema::name))
+                    && (schema.is_none() || schema == range.schema.as_deref())
                 {
                     return Ok(Found { range, depth });
                 }

@@ -11,7 +11,7 @@ use super::namespace::{Named, Range};
 use super::queries::plain;
 use super::select::fallback_name;
 use super::{fail, views};
-use crate::catalog::{Relation, Schema};
+use crate::catalog::Relation;
 use crate::syntax::ast::{self, Alias, Call, Kind, Name, Node, SourceKind};
 use crate::tree::{
     Body, Column, Expr, ExprKind, Origin, Output, RoutineRef, Select, Source, TableFunction,
@@ -103,7 +103,7 @@ impl<'a> Analyzer<'a> {
                 let key = table.position("oid").filter(|_| !table.is_view);
                 let columns = self.table_range(
                     table.name,
-                    table.schema,
+                    table.schema.name(),
                     Some(table.oid),
                     &table.columns,
                     key.as_slice(),
@@ -123,11 +123,12 @@ impl<'a> Analyzer<'a> {
             self.tables.push(Arc::clone(table));
         }
         let definitions = &*view.columns(table);
-        let name = view.function().unwrap_or(&table.name);
+        let own = table.sql_name();
+        let name = view.function().unwrap_or(&own.name);
         let oid = (view == TableView::Current).then(|| table.oid());
         let columns = self.table_range(
             name,
-            Schema::Public,
+            &own.schema,
             oid,
             definitions,
             &oid.map(|_| table.primary_key()).unwrap_or_default(),
@@ -139,14 +140,17 @@ impl<'a> Analyzer<'a> {
     fn table_range(
         &mut self,
         name: &str,
-        schema: Schema,
+        schema: &str,
         oid: Option<u32>,
         definitions: &[TableColumn],
         key: &[usize],
     ) -> Result<Vec<Column>> {
         self.spend(NODE_STEPS * definitions.len())?;
-        let mut range =
-            Range { name: Some(name.to_owned()), schema: Some(schema), ..Range::default() };
+        let mut range = Range {
+            name: Some(name.to_owned()),
+            schema: Some(schema.to_owned()),
+            ..Range::default()
+        };
         let first = self.columns.len();
         let mut columns = Vec::new();
         for definition in definitions {

@@ -8,7 +8,6 @@ use breccia_types::table::{PREVIOUS_SUFFIX, STAGED_SUFFIX};
 
 use super::analyzer::Analyzer;
 use super::{fail, hints};
-use crate::catalog::Schema;
 use crate::syntax::ast::{Call, Kind, Name};
 use crate::tree::{ExprKind, Source, TableView};
 use crate::{TableColumn, UserTable};
@@ -50,8 +49,12 @@ impl<'a> Analyzer<'a> {
                 "{function} without a table's name in single quotes"
             )));
         };
-        let catalog = self.scope.catalog;
-        let table = catalog.table(name).or_else(|| catalog.previous_copy(name));
+        let scope = self.scope;
+        let find = |stored: &str| {
+            scope.catalog.table(stored).or_else(|| scope.catalog.previous_copy(stored))
+        };
+        let table = scope.search(None, |schema| find(&scope.stored_name(schema, name)));
+        let table = table.or_else(|| find(name));
         let table = table.ok_or_else(|| self.missing_table(name, name))?;
         let (fits, needed) = match view {
             TableView::States => (table.is_monoid, "a monoid table"),
@@ -66,11 +69,10 @@ impl<'a> Analyzer<'a> {
 
     /// Resolves a name that no relation has.
     pub(super) fn previous_copy(&mut self, name: &Name) -> Result<Source> {
-        let is_public = match self.schema(&name.qualifiers)? {
-            Some(schema) => Schema::named(schema) == Some(Schema::Public),
-            None => self.scope.search_path().contains(&Schema::Public),
-        };
-        match self.scope.catalog.previous_copy(&name.last).filter(|_| is_public) {
+        let scope = self.scope;
+        let find =
+            |schema: &str| scope.catalog.previous_copy(&scope.stored_name(schema, &name.last));
+        match scope.search(self.schema(&name.qualifiers)?, find) {
             Some(copy) => self.user_table(copy, TableView::Previous),
             None => Err(self.missing_table(&name.to_string(), &name.last)),
         }
@@ -79,8 +81,8 @@ impl<'a> Analyzer<'a> {
     fn missing_table(&self, written: &str, name: &str) -> Error {
         let message = format!("relation \"{written}\" does not exist");
         let error = Error::new(SqlState::UNDEFINED_TABLE, message);
-        let catalog = self.scope.catalog;
-        if name.strip_suffix(PREVIOUS_SUFFIX).is_some_and(|live| catalog.table(live).is_some()) {
+        let exists = |live| self.scope.find_relation(None, live).is_some();
+        if name.strip_suffix(PREVIOUS_SUFFIX).is_some_and(exists) {
             return error.with_hint(
                 "The table was never replaced, is rolled back already, or the copy has expired.",
             );
@@ -88,7 +90,10 @@ impl<'a> Analyzer<'a> {
         if let Some(live) = name.strip_suffix(STAGED_SUFFIX) {
             return error.with_hint(format!("Create the copy with `breccia table stage {live}`."));
         }
-        hints::suggest(error, name, &mut catalog.tables().iter().map(|table| table.name.as_str()))
+        let path = self.scope.search_path();
+        let mut known = Vec::from_iter(self.scope.objects().map(|table| table.sql_name()));
+        known.retain(|known| path.contains(&known.schema) && known.name != name);
+        hints::suggest(error, name, &mut known.iter().map(|known| &*known.name))
     }
 }
 

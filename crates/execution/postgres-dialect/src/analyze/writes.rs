@@ -15,7 +15,6 @@ use super::analyzer::{Analyzer, Clause, Role};
 use super::joins::cross;
 use super::namespace::{Named, Range};
 use super::{check, hints};
-use crate::catalog::Schema;
 use crate::syntax::ast::{self, Item};
 use crate::syntax::writes as syntax;
 use crate::tree::{Column, Cte, Expr, Output, Source, TableView, Varying};
@@ -271,8 +270,9 @@ impl Destination {
     }
 
     fn own_range(&self) -> Range {
-        let range = self.range(self.alias.as_ref().unwrap_or(&self.table.name), &self.columns);
-        Range { schema: self.alias.is_none().then_some(Schema::Public), ..range }
+        let own = self.table.sql_name();
+        let range = self.range(self.alias.as_deref().unwrap_or(&own.name), &self.columns);
+        Range { schema: self.alias.is_none().then(|| own.schema.into_owned()), ..range }
     }
 
     fn range(&self, name: &str, columns: &[Column]) -> Range {

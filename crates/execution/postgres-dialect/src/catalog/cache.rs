@@ -28,7 +28,7 @@ pub(super) struct Key {
     pub table: u32,
     /// The OID of the only relation that the rows describe.
     pub relation: Option<u32>,
-    pub database: Option<String>,
+    pub database: String,
     pub user: Option<String>,
 }
 

@@ -42,14 +42,16 @@ impl<'a> Constraint<'a> {
         }
         for (position, column) in table.columns.iter().enumerate() {
             if !column.is_nullable && !column.is_hidden {
-                let name = ddl::not_null_name(&table.name, &column.name);
+                let name = ddl::not_null_name(&table.bare_name(), &column.name);
                 add(name, ConstraintKind::NotNull, vec![position]);
             }
         }
-        if let Some(index) = catalog.relation_with_oid(oids::primary_index(table.id)) {
+        if let Some(index) =
+            catalog.by_oid.get(&oids::primary_index(table.id)).and_then(super::Entry::relation)
+        {
             all.push(Self {
                 oid: oids::primary_key(table.id),
-                name: index.name().to_owned(),
+                name: index.name().into_owned(),
                 kind: ConstraintKind::PrimaryKey { index_oid: index.oid() },
                 table,
                 positions: table.primary_key(),

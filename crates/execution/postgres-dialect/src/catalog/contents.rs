@@ -117,14 +117,14 @@ pub(super) fn rows_where(
     // Describing one table must not cost time or memory for all the others.
     if let Value::Text(name) = value {
         let mut rows = Vec::new();
-        for relation in
-            Schema::ALL.iter().filter_map(|&schema| scope.catalog.relation(schema, name))
-        {
+        let found =
+            |(schema, _)| scope.relation_in(schema, name).filter(|it| it.schema() == schema);
+        for relation in scope.schemas().filter_map(found) {
             rows.extend_from_slice(&load(scope, table, filler, Some(relation))?.all());
         }
         return Ok(rows.into());
     }
-    match u32::try_from(value.int()?).ok().and_then(|oid| scope.catalog.relation_with_oid(oid)) {
+    match u32::try_from(value.int()?).ok().and_then(|oid| scope.relation_with_oid(oid)) {
         Some(relation) => Ok(load(scope, table, filler, Some(relation))?.all()),
         None => Ok(Arc::default()),
     }
@@ -140,12 +140,11 @@ fn load(
     if matches!(filler, Filler::Connection(_) | Filler::Activity | Filler::Locks) {
         return build().map(Arc::new);
     }
-    let names_database = table.schema == Schema::Information;
-    let names_user = names_database && table.position("grantee").is_some();
+    let names_user = table.schema == Schema::Information && table.position("grantee").is_some();
     let key = Key {
         table: table.oid,
         relation: only.map(Relation::oid),
-        database: names_database.then(|| scope.session.database().to_owned()),
+        database: scope.session.database().to_owned(),
         user: names_user.then(|| scope.session.user().to_owned()),
     };
     scope.catalog.rows.get_or_build(key, scope.session.catalog_bytes_max(), &build)
@@ -166,7 +165,7 @@ fn build(
         (Filler::Relations(describe, _), Some(relation)) => describe(scope, relation, &mut rows),
         (Filler::Relations(describe, _), None) => {
             let system = SystemTable::all().iter().map(Relation::System);
-            for relation in scope.catalog.user_relations().chain(system) {
+            for relation in scope.user_relations().chain(system) {
                 describe(scope, relation, &mut rows);
                 // Both sides of a join must fit the cache.
                 rows.check_size(scope.session.catalog_bytes_max() / 2)?;

@@ -35,9 +35,11 @@ pub(super) fn reference(scope: &Scope<'_>, oid: u32, ty: Type) -> Value {
 /// Returns the shortest name that identifies an object, or `None` if the object does not exist.
 pub(super) fn name_of(scope: &Scope<'_>, oid: u32, ty: Type) -> Option<String> {
     Some(match ty {
-        Type::REGCLASS => relation_name(scope, scope.catalog.relation_with_oid(oid)?),
+        Type::REGCLASS => relation_name(scope, scope.relation_with_oid(oid)?),
         Type::REGTYPE => types::format(oid, None)?,
-        Type::REGNAMESPACE => Schema::with_oid(oid)?.name().to_owned(),
+        Type::REGNAMESPACE => {
+            quote_identifier(scope.schemas().find(|it| it.1 == oid)?.0).to_string()
+        }
         Type::REGROLE => quote_identifier(Role::with_oid(scope.session, oid)?.name).to_string(),
         _ => {
             let Procedure { name, routine, .. } = Procedure::with_oid(oid)?;
@@ -50,7 +52,7 @@ pub(super) fn name_of(scope: &Scope<'_>, oid: u32, ty: Type) -> Option<String> {
 
 pub(super) fn relation_name(scope: &Scope<'_>, relation: Relation<'_>) -> String {
     if scope.is_visible(relation) {
-        quote_identifier(relation.name()).to_string()
+        quote_identifier(&relation.name()).to_string()
     } else {
         relation.qualified_name()
     }
@@ -67,7 +69,7 @@ pub(super) fn resolve(scope: &Scope<'_>, name: &str, ty: Type) -> Result<u32> {
     let oid = match ty {
         Type::REGCLASS => Some(relation(scope, name)?.oid()),
         Type::REGTYPE => types::parse(name),
-        Type::REGNAMESPACE => Schema::named(&unqualified(name)?).map(Schema::oid),
+        Type::REGNAMESPACE => scope.schema_oid(&unqualified(name)?),
         Type::REGROLE => Role::named(scope.session, &unqualified(name)?).map(|role| role.oid),
         _ => {
             let overloads = Procedure::named(&built_in(name).unwrap_or_default());

@@ -5,8 +5,12 @@
 
 /// The OID of no object, and of objects whose id is too large. System tables omit those.
 pub(super) const INVALID: u32 = 0;
-/// The only database.
+/// The default database.
 pub(super) const DATABASE: u32 = 5;
+/// The schema `public`.
+pub(super) const PUBLIC: u32 = 2_200;
+/// The schema `pg_breccia`.
+pub(super) const INTERNAL_SCHEMA: u32 = 13_001;
 /// The role that owns every object.
 pub(super) const OWNER: u32 = 10;
 /// The signed-in user, unless that user has the owner's name.
@@ -31,6 +35,13 @@ pub(super) const UTF8: i64 = 6;
 /// Clients assume that lower OIDs belong to built-in objects.
 const FIRST_BLOCK: u32 = 16_384;
 const BLOCK_LENGTH: u32 = 64;
+/// The parts that exceed the block of their table continue in a long block above this OID. Tables
+/// share one only if their ids differ by a multiple of [`LONG_BLOCKS`].
+const FIRST_LONG_BLOCK: u32 = 1 << 31;
+const LONG_BLOCK_LENGTH: u32 = 1 << 12;
+const LONG_BLOCKS: u32 = (1 << 19) - 1;
+/// OIDs that are derived from names lie between this one and its double, at which enums start.
+const FIRST_NAMED: u32 = 1 << 29;
 
 pub(super) fn table(table_id: u32) -> u32 {
     in_block(table_id, 0)
@@ -51,18 +62,33 @@ pub(super) fn index(index_id: u32) -> u32 {
 /// Returns the OID of a table's constraint, sequence or default; `ordinal` counts each kind from
 /// zero. As in PostgreSQL, objects that different system tables list may share an OID.
 pub(super) fn part(table_id: u32, ordinal: usize) -> u32 {
-    u32::try_from(ordinal).map_or(INVALID, |ordinal| in_block(table_id, ordinal.saturating_add(4)))
+    match u32::try_from(ordinal.saturating_add(4)) {
+        Ok(offset @ ..BLOCK_LENGTH) => in_block(table_id, offset),
+        Ok(offset @ ..LONG_BLOCK_LENGTH) => long_block(table_id) + offset,
+        _ => INVALID,
+    }
 }
 
-/// Returns the OID of the table to which a constraint would belong.
-pub(super) fn table_of_constraint(oid: u32) -> u32 {
-    oid - oid % BLOCK_LENGTH
+/// Returns the OID of the table that has a part with this OID, unless the part is in a long block.
+pub(super) fn table_of_part(oid: u32) -> Option<u32> {
+    (oid < FIRST_LONG_BLOCK).then_some(oid - oid % BLOCK_LENGTH)
+}
+
+pub(super) fn is_in_long_block(oid: u32, table_id: u32) -> bool {
+    oid - oid % LONG_BLOCK_LENGTH == long_block(table_id)
+}
+
+/// Returns the OID of an object without an id, which is the FNV-1a hash of its name.
+pub(super) fn of_name(name: &str) -> u32 {
+    let mix = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    FIRST_NAMED + name.bytes().fold(0x811c_9dc5, mix) % FIRST_NAMED
+}
+
+fn long_block(table_id: u32) -> u32 {
+    FIRST_LONG_BLOCK + table_id % LONG_BLOCKS * LONG_BLOCK_LENGTH
 }
 
 fn in_block(id: u32, offset: u32) -> u32 {
-    if offset >= BLOCK_LENGTH {
-        return INVALID;
-    }
     let start = id.checked_mul(BLOCK_LENGTH);
     start.and_then(|start| start.checked_add(FIRST_BLOCK + offset)).unwrap_or(INVALID)
 }

@@ -105,6 +105,7 @@ fn type_oid(pattern: Pattern) -> u32 {
         Pattern::AnyArray => 2277,
         Pattern::AnyElement => 2283,
         Pattern::AnyNonArray => 2776,
+        Pattern::AnyEnum => 3500,
         Pattern::AnyCompatible => 5077,
         Pattern::AnyCompatibleArray => 5078,
     }

@@ -1,25 +1,24 @@
-//! Schemas, the relations in them, and the indexes of user tables.
+//! PostgreSQL's own schemas, and the relations in all schemas.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use breccia_postgres_values::{Result, SqlState, quote_identifier};
-use breccia_schema::{Column, Unique};
+use breccia_schema::{Column, Object};
 
-use super::{Sequence, SystemTable, TableColumn, UserTable, names, oids, types};
+use super::{IndexRelation, Sequence, SystemTable, TableColumn, UserTable, names, oids, types};
 
-/// One of the three schemas.
+/// A schema with system tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Schema {
     /// `pg_catalog`.
     Catalog,
-    /// `public`, which holds the user tables.
-    Public,
     /// `information_schema`.
     Information,
 }
 
 impl Schema {
-    pub(super) const ALL: [Self; 3] = [Self::Catalog, Self::Public, Self::Information];
+    pub(super) const ALL: [Self; 2] = [Self::Catalog, Self::Information];
 
     /// Returns the schema with exactly this name.
     #[must_use]
@@ -27,16 +26,11 @@ impl Schema {
         Self::ALL.into_iter().find(|schema| schema.name() == name)
     }
 
-    pub(super) fn with_oid(oid: u32) -> Option<Self> {
-        Self::ALL.into_iter().find(|schema| schema.oid() == oid)
-    }
-
     /// Returns the schema's name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Catalog => "pg_catalog",
-            Self::Public => "public",
             Self::Information => "information_schema",
         }
     }
@@ -44,7 +38,6 @@ impl Schema {
     pub(super) const fn oid(self) -> u32 {
         match self {
             Self::Catalog => 11,
-            Self::Public => 2_200,
             Self::Information => 13_000,
         }
     }
@@ -53,13 +46,13 @@ impl Schema {
 /// An object that `pg_class` lists.
 #[derive(Debug, Clone, Copy)]
 pub enum Relation<'a> {
-    /// A user table.
+    /// A user's table, view or materialized view.
     Table(&'a Arc<UserTable>),
     /// A table or view of `pg_catalog` or `information_schema`.
     System(&'static SystemTable),
     /// An index, which a query cannot read.
     Index(&'a IndexRelation),
-    /// A sequence, which a query cannot read.
+    /// A sequence, whether it stands alone or is the counter of a column.
     Sequence(&'a Sequence),
 }
 
@@ -77,21 +70,32 @@ impl<'a> Relation<'a> {
 
     /// Returns the relation's name, without its schema or quotes.
     #[must_use]
-    pub fn name(self) -> &'a str {
+    pub fn name(self) -> Cow<'a, str> {
         match self {
-            Self::Table(table) => &table.name,
-            Self::System(table) => table.name,
-            Self::Index(index) => &index.name,
-            Self::Sequence(sequence) => &sequence.name,
+            Self::Table(table) => table.bare_name(),
+            Self::System(table) => table.name.into(),
+            Self::Index(index) => index.name.as_str().into(),
+            Self::Sequence(sequence) => sequence.name.as_str().into(),
         }
     }
 
-    /// Returns the relation's schema.
+    /// Returns the name of the schema in which the catalog shows the relation.
     #[must_use]
-    pub fn schema(self) -> Schema {
+    pub fn schema(self) -> Cow<'a, str> {
         match self {
-            Self::Table(_) | Self::Index(_) | Self::Sequence(_) => Schema::Public,
-            Self::System(table) => table.schema,
+            Self::System(table) => table.schema.name().into(),
+            _ => self.stored_table().map(|table| table.shown_schema()).unwrap_or_default(),
+        }
+    }
+
+    /// Returns the table that stores the relation's definition.
+    #[must_use]
+    pub fn stored_table(self) -> Option<&'a Arc<UserTable>> {
+        match self {
+            Self::Table(table) => Some(table),
+            Self::System(_) => None,
+            Self::Index(index) => Some(&index.table),
+            Self::Sequence(sequence) => Some(&sequence.table),
         }
     }
 
@@ -117,8 +121,8 @@ impl<'a> Relation<'a> {
         table.typed_columns().get(usize::try_from(number - 1).ok()?)
     }
 
-    pub(super) fn qualified_name(self) -> String {
-        format!("{}.{}", self.schema().name(), quote_identifier(self.name()))
+    pub(crate) fn qualified_name(self) -> String {
+        format!("{}.{}", quote_identifier(&self.schema()), quote_identifier(&self.name()))
     }
 
     pub(crate) fn require_column(self, name: &str) -> Result<()> {
@@ -130,11 +134,8 @@ impl<'a> Relation<'a> {
 
     /// Returns the OID of a column's collation, or zero if its type has none.
     pub(super) fn collation(self, column: &TableColumn) -> u32 {
-        let uses_c = match self.schema() {
-            Schema::Catalog => !self.is_view(),
-            Schema::Public => false,
-            Schema::Information => true,
-        };
+        let uses_c = matches!(self, Self::System(table)
+            if table.schema == Schema::Information || !table.is_view);
         match types::collation(column.ty) {
             oids::DEFAULT_COLLATION if uses_c => oids::C_COLLATION,
             collation => collation,
@@ -147,95 +148,17 @@ impl<'a> Relation<'a> {
 
     pub(super) fn has_indexes(self) -> bool {
         let Self::Table(table) = self else { return false };
-        !table.indexes.is_empty() || !table.uniques().is_empty() || !table.primary_key().is_empty()
+        !(table.declared_indexes().next().is_none()
+            && table.uniques().is_empty()
+            && table.sql_indexes().is_empty()
+            && table.primary_key().is_empty())
     }
 
     pub(super) fn is_view(self) -> bool {
-        matches!(self, Self::System(table) if table.is_view)
-    }
-}
-
-/// The primary key or a secondary index of a user table, with a name that is unique in `public`.
-#[derive(Debug)]
-pub struct IndexRelation {
-    pub(super) oid: u32,
-    pub(super) name: String,
-    pub(crate) table: Arc<UserTable>,
-    pub(crate) kind: IndexKind,
-    pub(super) columns: Vec<TableColumn>,
-    /// The attribute numbers that `columns` have in the table.
-    pub(super) numbers: Vec<i32>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum IndexKind {
-    Primary,
-    Unique(Unique),
-    Plain,
-}
-
-impl IndexRelation {
-    /// Returns a table's indexes with their preferred names, which may be taken.
-    pub(super) fn all_of(table: &Arc<UserTable>) -> Vec<Self> {
-        let key = table.primary_key().into_iter().filter_map(|at| table.columns.get(at));
-        let key: Vec<_> = key.map(|column| column.name.clone()).collect();
-        let mut all = Vec::new();
-        if !key.is_empty() {
-            let oid = oids::primary_index(table.id);
-            let primary = Self::new(table, oid, table.primary_key_name(), &key);
-            all.extend(primary.map(|index| Self { kind: IndexKind::Primary, ..index }));
+        match self {
+            Self::System(table) => table.is_view,
+            Self::Table(table) => matches!(table.object(), Some(Object::View(_))),
+            Self::Index(_) | Self::Sequence(_) => false,
         }
-        for (ordinal, unique) in table.uniques().iter().enumerate() {
-            let columns =
-                table.unique_positions(unique).into_iter().filter_map(|at| table.columns.get(at));
-            let names: Vec<_> = columns.map(|column| column.name.clone()).collect();
-            let index = Self::new(table, table.unique_oid(ordinal), unique.name.clone(), &names);
-            all.extend(index.map(|it| Self { kind: IndexKind::Unique(unique.clone()), ..it }));
-        }
-        for index in table.declared_indexes() {
-            let name = if index.name == index.columns.join(",") {
-                format!("{}_{}_idx", table.name, index.columns.join("_"))
-            } else {
-                index.name.clone()
-            };
-            all.extend(Self::new(table, oids::index(index.id), name, &index.columns));
-        }
-        all
-    }
-
-    /// Returns the name under which the table's schema has this index, if it does.
-    pub(crate) fn name_in_schema(&self) -> Option<&str> {
-        match &self.kind {
-            IndexKind::Primary => self.table.schema.as_ref()?.key.name(),
-            IndexKind::Unique(unique) => Some(&unique.name),
-            IndexKind::Plain => None,
-        }
-    }
-
-    /// Returns Breccia's name of a secondary index, or `None` if the index is unique.
-    pub(crate) fn stored_name(&self) -> Option<&str> {
-        let names = || self.columns.iter().map(|column| &column.name);
-        let index = self.table.declared_indexes().find(|index| names().eq(&index.columns))?;
-        (self.kind == IndexKind::Plain).then_some(index.name.as_str())
-    }
-
-    fn new(table: &Arc<UserTable>, oid: u32, name: String, names: &[String]) -> Option<Self> {
-        let mut columns = Vec::new();
-        let mut numbers = Vec::new();
-        for name in names {
-            let mut attributes = Relation::Table(table).attributes();
-            let (number, column) = attributes.find(|(_, column)| column.name == *name)?;
-            columns.push(TableColumn { is_nullable: true, ..column.clone() });
-            numbers.push(number);
-        }
-        Some(Self { oid, name, table: Arc::clone(table), kind: IndexKind::Plain, columns, numbers })
-    }
-
-    /// Returns the statement that would create the index; `table` is the table's quoted name.
-    pub(super) fn definition(&self, table: &str) -> String {
-        let unique = if self.kind == IndexKind::Plain { "" } else { "UNIQUE " };
-        let name = quote_identifier(&self.name);
-        let columns: Vec<_> = self.columns.iter().map(|key| quote_identifier(&key.name)).collect();
-        format!("CREATE {unique}INDEX {name} ON {table} USING btree ({})", columns.join(", "))
     }
 }

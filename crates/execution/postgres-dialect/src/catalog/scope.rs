@@ -1,13 +1,20 @@
 //! The catalog, the session and the context in which one statement runs.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use breccia_postgres_values::{Call, Context, Result, Routine, Type, Value};
+use breccia_types::redis::Database;
+use breccia_types::sql_name::{PUBLIC, SqlName};
 
 use super::{
-    Catalog, Relation, Schema, Session, SystemRow, SystemTable, contents, names, routines,
+    Catalog, Entry, INTERNAL_SCHEMA, Relation, Schema, Session, SystemRow, SystemTable, UserTable,
+    contents, names, oids, routines,
 };
 use crate::evaluate::Environment;
+
+/// The name by which a connection refers to its temporary schema.
+const TEMPORARY: &str = "pg_temp";
 
 /// Everything that a statement can read on the node that receives it.
 #[derive(Clone, Copy)]
@@ -24,38 +31,152 @@ impl<'a> Scope<'a> {
     /// Returns the relation with this name in `schema`, or else the first on the search path.
     #[must_use]
     pub fn find_relation(&self, schema: Option<&str>, name: &str) -> Option<Relation<'a>> {
+        self.search(schema, |schema| self.relation_in(schema, name))
+    }
+
+    /// Returns the enum or the domain with this name in `schema`, or else the first on the search
+    /// path.
+    #[must_use]
+    pub fn find_type(&self, schema: Option<&str>, name: &str) -> Option<&'a Arc<UserTable>> {
+        self.search(schema, |schema| {
+            self.catalog.table(&self.stored_name(schema, name)).filter(|it| it.type_oid().is_some())
+        })
+    }
+
+    /// Returns the schema of a new object whose name has none, which may be `pg_catalog` or
+    /// `pg_temp`.
+    #[must_use]
+    pub fn creation_schema(&self) -> Option<String> {
+        let mut path = self.configured_path().into_iter();
+        path.find(|name| name == TEMPORARY || self.has_schema(name)).map(Cow::into_owned)
+    }
+
+    /// Calls `find` with `schema`, or else with the schemas of the search path until it succeeds.
+    pub(crate) fn search<T>(
+        &self,
+        schema: Option<&str>,
+        find: impl Fn(&str) -> Option<T>,
+    ) -> Option<T> {
         match schema {
-            Some(schema) => self.catalog.relation(Schema::named(schema)?, name),
-            None => self.search_path().iter().find_map(|&path| self.catalog.relation(path, name)),
+            Some(TEMPORARY) => find(self.session.temporary_schema()?),
+            Some(schema) => find(schema),
+            None => self.search_path().iter().find_map(|schema| find(schema)),
         }
+    }
+
+    /// Returns the stored name of an object in the connection's database.
+    pub(crate) fn stored_name(&self, schema: &str, name: &str) -> String {
+        let database = self.session.stored_database();
+        let stored = SqlName::new(database, schema, name);
+        // The names of Redis's databases have a colon, which is not escaped.
+        let is_redis = Database::named(name).is_some() && stored == SqlName::of(name);
+        if is_redis { name.to_owned() } else { stored.stored() }
+    }
+
+    pub(super) fn relation_in(&self, schema: &str, name: &str) -> Option<Relation<'a>> {
+        if let Some(schema) = Schema::named(schema) {
+            return SystemTable::named(schema, name).map(Relation::System);
+        }
+        if schema == INTERNAL_SCHEMA {
+            return self.relation_in(PUBLIC, name).filter(|found| found.schema() == schema);
+        }
+        self.catalog.stored_relation(&self.stored_name(schema, name))
+    }
+
+    /// Returns the relation of the connection's database that has this OID.
+    #[must_use]
+    pub fn relation_with_oid(&self, oid: u32) -> Option<Relation<'a>> {
+        let own = self.catalog.by_oid.get(&oid).and_then(Entry::relation);
+        let own = own.filter(|relation| self.has_relation(*relation));
+        own.or_else(|| SystemTable::with_oid(oid).map(Relation::System))
+    }
+
+    /// Returns the users' relations in the connection's database, ordered by OID.
+    pub(super) fn user_relations(&self) -> impl Iterator<Item = Relation<'a>> {
+        let all = self.catalog.by_oid.values().filter_map(Entry::relation);
+        all.filter(|relation| self.has_relation(*relation))
+    }
+
+    /// Returns the tables and other objects in the connection's database.
+    pub(crate) fn objects(&self) -> impl Iterator<Item = &'a Arc<UserTable>> {
+        self.catalog.tables.iter().filter(|table| self.has_object(table))
+    }
+
+    fn has_relation(&self, relation: Relation<'_>) -> bool {
+        relation.stored_table().is_some_and(|table| self.has_object(table))
+    }
+
+    fn has_object(&self, table: &UserTable) -> bool {
+        table.sql_name().database == self.session.stored_database()
+    }
+
+    /// Returns the names and the OIDs of the schemas in the connection's database.
+    pub(super) fn schemas(&self) -> impl Iterator<Item = (&'a str, u32)> {
+        let own = self.catalog.databases.get(self.session.stored_database()).into_iter().flatten();
+        let fixed = Schema::ALL.map(|schema| (schema.name(), schema.oid())).into_iter();
+        let fixed = fixed.chain([(PUBLIC, oids::PUBLIC), (INTERNAL_SCHEMA, oids::INTERNAL_SCHEMA)]);
+        fixed.chain(own.map(|(name, oid)| (name.as_str(), *oid)))
+    }
+
+    /// Returns the OID of a schema in the connection's database.
+    pub(super) fn schema_oid(&self, name: &str) -> Option<u32> {
+        match name {
+            PUBLIC => Some(oids::PUBLIC),
+            INTERNAL_SCHEMA => Some(oids::INTERNAL_SCHEMA),
+            TEMPORARY => self.schema_oid(self.session.temporary_schema()?),
+            _ => Schema::named(name).map(Schema::oid).or_else(|| {
+                self.catalog.databases.get(self.session.stored_database())?.get(name).copied()
+            }),
+        }
+    }
+
+    pub(crate) fn has_schema(&self, name: &str) -> bool {
+        self.schema_oid(name).is_some()
     }
 
     /// Returns the schemas in which names are looked up. They always include `pg_catalog`.
     #[must_use]
-    pub fn search_path(&self) -> Vec<Schema> {
+    pub fn search_path(&self) -> Vec<Cow<'a, str>> {
         let mut path = self.explicit_search_path();
-        if !path.contains(&Schema::Catalog) {
-            path.insert(0, Schema::Catalog);
+        let temporary = self.session.temporary_schema().filter(|name| self.has_schema(name));
+        for implied in [Schema::Catalog.name()].into_iter().chain(temporary) {
+            if !path.iter().any(|name| name == implied) {
+                path.insert(0, implied.into());
+            }
         }
         path
     }
 
     /// Returns the existing schemas that the setting `search_path` names.
-    pub(crate) fn explicit_search_path(&self) -> Vec<Schema> {
-        let setting = self.session.setting("search_path");
-        let Some(setting) = setting.filter(|setting| setting != r#""$user", public"#) else {
-            return vec![Schema::Public];
-        };
+    pub(crate) fn explicit_search_path(&self) -> Vec<Cow<'a, str>> {
         let mut path = Vec::new();
-        for name in names::split(&setting, ',').unwrap_or_default() {
-            path.extend(Schema::named(&name).filter(|schema| !path.contains(schema)));
+        for mut name in self.configured_path() {
+            if name == TEMPORARY {
+                name = self.session.temporary_schema().unwrap_or_default().into();
+            }
+            if self.has_schema(&name) && !path.contains(&name) {
+                path.push(name);
+            }
         }
         path
     }
 
-    /// Returns whether the relation's name finds it without a schema.
+    fn configured_path(&self) -> Vec<Cow<'a, str>> {
+        let user = || Cow::Borrowed(self.session.user());
+        let setting = self.session.setting("search_path");
+        let Some(setting) = setting.filter(|setting| setting != r#""$user", public"#) else {
+            return vec![user(), PUBLIC.into()];
+        };
+        let names = names::split(&setting, ',').unwrap_or_default().into_iter();
+        names.map(|name| if name == "$user" { user() } else { name.into() }).collect()
+    }
+
+    /// Returns whether the relation's name finds it without a schema. Internal tables do not count,
+    /// so that tools do not take them for an application's.
     pub(super) fn is_visible(&self, relation: Relation<'_>) -> bool {
-        self.find_relation(None, relation.name()).is_some_and(|found| found.oid() == relation.oid())
+        let found = self.find_relation(None, &relation.name());
+        found
+            .is_some_and(|found| found.oid() == relation.oid() && found.schema() != INTERNAL_SCHEMA)
     }
 
     /// Returns the rows of a system table. Each `SystemRow` is an `Arc<[Value]>`.

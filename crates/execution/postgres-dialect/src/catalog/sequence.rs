@@ -8,16 +8,22 @@ use breccia_schema::{Column, Identity, IdentityKind};
 use super::{Catalog, Relation, UserTable, oids};
 use crate::ddl;
 
-/// The counter of a serial or identity column, with a name that is unique in `public`.
+/// A sequence, or the counter of a serial or identity column, with a name that is unique in its
+/// schema.
 #[derive(Debug)]
 pub struct Sequence {
     pub(super) oid: u32,
     pub(super) name: String,
-    pub(crate) table: Arc<UserTable>,
-    pub(crate) column: String,
-    pub(crate) ty: Type,
-    pub(super) start: i64,
-    pub(crate) is_serial: bool,
+    /// The table of the column, or the object as which a standalone sequence is stored.
+    pub table: Arc<UserTable>,
+    /// The name of the column that has the counter.
+    pub column: String,
+    /// The type of the values.
+    pub ty: Type,
+    /// Whether the column was declared as a serial one.
+    pub is_serial: bool,
+    /// The options.
+    pub identity: Identity,
 }
 
 impl Sequence {
@@ -25,19 +31,30 @@ impl Sequence {
     pub(super) fn all_of(table: &Arc<UserTable>) -> Vec<Self> {
         let mut all = Vec::new();
         for column in table.typed_columns() {
-            let Some(Identity { kind, start }) = &column.identity else { continue };
-            let derived = || ddl::object_name(&table.name, &column.name, "seq");
+            let Some(identity) = column.identity else { continue };
+            let derived = || ddl::object_name(&table.bare_name(), &column.name, "seq");
+            let (oid, name) = if table.is_relation() {
+                (oids::part(table.id, all.len()), column.sequence.clone().unwrap_or_else(derived))
+            } else {
+                (table.oid(), table.bare_name().into_owned())
+            };
             all.push(Self {
-                oid: oids::part(table.id, all.len()),
-                name: column.sequence.clone().unwrap_or_else(derived),
+                oid,
+                name,
                 table: Arc::clone(table),
                 column: column.name.clone(),
                 ty: column.ty,
-                start: *start,
-                is_serial: *kind == IdentityKind::Serial,
+                is_serial: identity.kind == IdentityKind::Serial && table.is_relation(),
+                identity,
             });
         }
         all
+    }
+
+    /// Whether `create sequence` has made the sequence, rather than the definition of a column.
+    #[must_use]
+    pub fn is_standalone(&self) -> bool {
+        !self.table.is_relation()
     }
 
     pub(super) fn of<'a>(
@@ -48,7 +65,7 @@ impl Sequence {
         let Relation::Table(table) = table else { return None };
         let mut identities = table.typed_columns().iter().filter(|it| it.identity.is_some());
         let ordinal = identities.position(|it| it.name == column)?;
-        match catalog.relation_with_oid(oids::part(table.id, ordinal))? {
+        match catalog.by_oid.get(&oids::part(table.id, ordinal))?.relation()? {
             Relation::Sequence(sequence) => Some(sequence),
             _ => None,
         }

@@ -5,8 +5,12 @@ use std::time::Duration;
 
 use breccia_postgres_values::{Result, Timestamp, Type};
 pub use breccia_types::Right;
+use breccia_types::User;
 use breccia_types::connection::{Connections, Signal};
 use breccia_types::lock::LockCall;
+use breccia_types::sql_name::DEFAULT_DATABASE;
+
+use super::UserTable;
 
 /// The connection on which a statement runs.
 pub trait Session: Send + Sync {
@@ -15,6 +19,29 @@ pub trait Session: Send + Sync {
 
     /// Returns the name by which the client opened the database.
     fn database(&self) -> &str;
+
+    /// Returns the database's name as tables store it. `postgres` stands for the default database.
+    fn stored_database(&self) -> &str {
+        Some(self.database()).filter(|name| *name != "postgres").unwrap_or(DEFAULT_DATABASE)
+    }
+
+    /// Returns the name of the connection's temporary schema, which need not exist yet.
+    fn temporary_schema(&self) -> Option<&str> {
+        None
+    }
+
+    /// Returns the users that the connection's user may see, ordered by name.
+    fn users(&self) -> Arc<[User]> {
+        Arc::default()
+    }
+
+    /// Estimates the size of a table, if it is known.
+    ///
+    /// # Errors
+    /// The statement was canceled or timed out.
+    fn size(&self, _table: &UserTable) -> Result<Option<TableSize>> {
+        Ok(None)
+    }
 
     /// Returns the process id in the connection's cancel key.
     fn process_id(&self) -> i32;
@@ -88,6 +115,17 @@ pub trait Session: Send + Sync {
     fn cursors(&self) -> Vec<CursorEntry> {
         Vec::new()
     }
+}
+
+/// The estimated size of a table, without replicas.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TableSize {
+    /// The number of rows.
+    pub rows: u64,
+    /// The size of the rows.
+    pub table_bytes: u64,
+    /// The size of all indexes.
+    pub index_bytes: u64,
 }
 
 /// A row of `pg_settings`.

@@ -15,7 +15,7 @@ static TABLES: LazyLock<Vec<SystemTable>> =
 pub struct SystemTable {
     /// The OID that the table has in PostgreSQL.
     pub oid: u32,
-    /// The schema, which is never [`Schema::Public`].
+    /// The schema.
     pub schema: Schema,
     /// The name, which is unique across both schemas.
     pub name: &'static str,

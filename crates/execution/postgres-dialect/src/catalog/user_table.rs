@@ -1,20 +1,23 @@
 //! A Breccia table as PostgreSQL's clients see it.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use breccia_postgres_values::{Modifier, Type};
-use breccia_schema::{Check, Column, Key, Schema, Unique};
+use breccia_schema::{Check, Column, Key, Object, Schema, SqlIndex, Unique};
 use breccia_types::Partition;
 use breccia_types::index::Index;
+use breccia_types::redis::Database;
+use breccia_types::sql_name::SqlName;
 
-use super::oids;
+use super::{INTERNAL_SCHEMA, oids};
 
-/// A table in the schema `public`.
+/// A table, or another object that is stored as one.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct UserTable {
     /// Breccia's id of the table, which is never reused.
     pub id: u32,
-    /// The name, which is case-sensitive and may be longer than PostgreSQL's 63 bytes.
+    /// The stored name, which includes the database and the schema unless they are the defaults.
     pub name: String,
     /// The columns, with hidden ones last. A column's attribute number is its position plus one.
     pub columns: Vec<TableColumn>,
@@ -24,6 +27,8 @@ pub struct UserTable {
     pub is_versioned: bool,
     /// Whether the values are the states of a monoid.
     pub is_monoid: bool,
+    /// Whether the table belongs to a service.
+    pub is_of_service: bool,
     /// The rule that selects the shard of a row.
     pub partition: Partition,
     /// The schema of a typed table. `columns` then starts with its columns, in the same order.
@@ -33,6 +38,50 @@ pub struct UserTable {
 impl UserTable {
     /// The name of the column with the stored key, which is the primary key of an untyped table.
     pub const KEY: &'static str = "_key";
+
+    /// Returns the database, the schema and the name.
+    #[must_use]
+    pub fn sql_name(&self) -> SqlName<'_> {
+        SqlName::of(&self.name)
+    }
+
+    /// Returns the name within the schema, which may be longer than PostgreSQL's 63 bytes.
+    #[must_use]
+    pub fn bare_name(&self) -> Cow<'_, str> {
+        self.sql_name().name
+    }
+
+    /// Returns what the table stands for, unless it is an ordinary one.
+    #[must_use]
+    pub fn object(&self) -> Option<&Object> {
+        self.schema.as_ref()?.object.as_ref()
+    }
+
+    /// Whether this is a table, a view or a materialized view.
+    pub(super) fn is_relation(&self) -> bool {
+        self.object().is_none_or(|object| object.view().is_some())
+    }
+
+    /// Returns the schema in which the catalog shows the table.
+    pub(crate) fn shown_schema(&self) -> Cow<'_, str> {
+        if self.is_of_service || Database::named(&self.name).is_some() {
+            return INTERNAL_SCHEMA.into();
+        }
+        self.sql_name().schema
+    }
+
+    /// Returns the OID of an enum or a domain. That of its array type is the next one.
+    pub(super) fn type_oid(&self) -> Option<u32> {
+        match self.object()? {
+            Object::Enum(ty) => Some(ty.oid()),
+            Object::Domain => Some(self.oid()),
+            _ => None,
+        }
+    }
+
+    pub(super) fn sql_indexes(&self) -> &[SqlIndex] {
+        self.schema.as_ref().map(|schema| schema.indexes.as_slice()).unwrap_or_default()
+    }
 
     /// Returns the table's OID, which is equal on all nodes, or zero if its id is too large.
     #[must_use]
@@ -62,7 +111,7 @@ impl UserTable {
     pub fn primary_key_name(&self) -> String {
         match self.schema.as_ref().and_then(|schema| schema.key.name()) {
             Some(name) if !name.is_empty() => name.to_owned(),
-            _ => format!("{}_pkey", self.name),
+            _ => format!("{}_pkey", self.bare_name()),
         }
     }
 
@@ -78,7 +127,8 @@ impl UserTable {
         unique.columns.iter().filter_map(|id| self.schema.as_ref()?.position_of(*id)).collect()
     }
 
-    /// Returns the OID of the index of a unique constraint. These follow the table's sequences.
+    /// Returns the OID of an index of the schema. Unique ones follow the table's sequences, and the
+    /// others follow those.
     pub(super) fn unique_oid(&self, ordinal: usize) -> u32 {
         let sequences = self.typed_columns().iter().filter(|it| it.identity.is_some()).count();
         oids::part(self.id, sequences + ordinal)

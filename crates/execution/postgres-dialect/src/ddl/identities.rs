@@ -39,7 +39,7 @@ impl<'a> Planner<'a> {
             check_start(ty, start)?;
             let message = format!("the sequence is now the default of column \"{}\"", column.name);
             self.notices.push(Error::new(SqlState::WARNING, message));
-            let identity = Some(Identity { kind: IdentityKind::Serial, start });
+            let identity = Some(Identity { start, ..Identity::new(IdentityKind::Serial) });
             changes.push(alter(
                 table,
                 Alteration::SetIdentity { name: column.name.clone(), identity },

@@ -31,7 +31,9 @@ impl Planner<'_> {
             }
         };
         if create.is_unique {
-            return alter(table, Alteration::AddUnique { name, columns, is_constraint: false });
+            let ids = columns.iter().filter_map(|it| Some(table.schema.as_ref()?.column(it)?.id));
+            let form = breccia_schema::IndexForm::plain(&Vec::from_iter(ids));
+            return alter(table, Alteration::AddUnique { name, form, is_constraint: false });
         }
         if table.declared_indexes().any(|index| index.columns == columns) {
             return Err(Error::unsupported("a second index on the same columns"));

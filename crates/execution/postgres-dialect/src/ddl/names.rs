@@ -8,7 +8,7 @@ use breccia_postgres_values::{Error, Result, SqlState};
 
 use super::Planner;
 use crate::UserTable;
-use crate::catalog::{Relation, Schema};
+use crate::catalog::Relation;
 use crate::syntax::ast::Name;
 use crate::syntax::ddl::tree::Target;
 use crate::syntax::syntax_error;
@@ -48,16 +48,16 @@ impl<'a> Planner<'a> {
         kind: &str,
         missing: SqlState,
     ) -> Result<Relation<'a>> {
-        let found = self.scope.find_relation(self.schema(name)?.map(Schema::name), &name.last);
+        let found = self.scope.find_relation(self.schema(name)?, &name.last);
         found.ok_or_else(|| Error::new(missing, format!("{kind} \"{name}\" does not exist")))
     }
 
     /// Checks that a new relation with this name would be in `public`.
     pub(super) fn check_placement(&self, name: &Name) -> Result<()> {
-        match self.schema(name)?.or_else(|| self.scope.explicit_search_path().first().copied()) {
-            Some(Schema::Public) => Ok(()),
+        match self.schema(name)?.or(self.scope.creation_schema().as_deref()) {
+            Some("public") => Ok(()),
             Some(schema) => {
-                let message = format!("permission denied for schema {}", schema.name());
+                let message = format!("permission denied for schema {schema}");
                 Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
             }
             None => Err(Error::new(
@@ -67,23 +67,25 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn schema(&self, name: &Name) -> Result<Option<Schema>> {
+    fn schema<'n>(&self, name: &'n Name) -> Result<Option<&'n str>> {
         match name.qualifiers.as_slice() {
             [] => Ok(None),
             [database, _] if database != self.scope.session.database() => {
                 Err(Error::unsupported("a reference to another database"))
             }
             [schema] if schema == "pg_temp" => Err(Error::unsupported("a temporary table")),
-            [schema] | [_, schema] => Schema::named(schema).map(Some).ok_or_else(|| {
-                let message = format!("schema \"{schema}\" does not exist");
-                Error::new(SqlState::INVALID_SCHEMA_NAME, message)
-            }),
+            [schema] | [_, schema] => {
+                self.scope.has_schema(schema).then_some(Some(schema.as_str())).ok_or_else(|| {
+                    let message = format!("schema \"{schema}\" does not exist");
+                    Error::new(SqlState::INVALID_SCHEMA_NAME, message)
+                })
+            }
             _ => Err(syntax_error("a name has too many parts")),
         }
     }
 
     pub(super) fn has_relation(&self, name: &str) -> bool {
-        self.scope.catalog.relation(Schema::Public, name).is_some()
+        self.scope.catalog.stored_relation(name).is_some()
     }
 }
 

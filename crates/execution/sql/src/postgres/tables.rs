@@ -34,6 +34,7 @@ pub fn user_table(node: &Node, table: &Arc<Table>) -> UserTable {
         indexes: indexes.collect(),
         is_versioned: table.options.kind == TableKind::Versioned,
         is_monoid: matches!(table.options.kind, TableKind::Monoid(_)),
+        is_of_service: node.services().service_of(table).is_some(),
         partition: table.options.partition,
         schema,
     }

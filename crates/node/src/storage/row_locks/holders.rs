@@ -62,6 +62,11 @@ impl Holders {
     pub(super) fn block(&self, claim: &Claim) -> bool {
         let has_row = match claim {
             Claim::Row { mode: LockMode::Read, .. } => return false,
+            Claim::Row { key, mode: LockMode::KeyShare, .. } => {
+                let mut holders = self.rows.get(key).into_iter().flatten();
+                return holders.any(|(_, mode)| RowMode::KeyShare.waits_for(*mode))
+                    || self.whole.iter().any(|(_, mode)| mode.conflicts_with(TableMode::RowShare));
+            }
             Claim::Row { key, .. } => self.rows.contains_key(key),
             Claim::Slot { slot, .. } => self.slots.contains_key(slot),
             Claim::Range { from, to, .. } => {

@@ -76,7 +76,7 @@ impl<'a> Transactions<'a> {
         let SpillRound { table, revision, steps, stamp, savepoint, .. } = round;
         let cluster = &*self.handle.cluster;
         let coordinators = &self.handle.coordinators;
-        validation::check_edits(self.caller, &cluster.view, &steps, 0)?;
+        validation::check_edits(self.caller, &cluster.view, &steps, 0, self.trusted)?;
         let mut steps = coordinators.place(steps);
         coordinators
             .add_claims(&mut steps, &locks.spills(), Instant::now() + SPILL_TIMEOUT)

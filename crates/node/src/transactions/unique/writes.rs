@@ -6,6 +6,7 @@
 use std::cell::LazyCell;
 use std::sync::Arc;
 
+use breccia_schema::violation;
 use breccia_shard::kv::condition::tag_of;
 use breccia_shard::typed::RowCodec;
 use breccia_types::condition::RowState;
@@ -99,6 +100,11 @@ impl Transactions<'_> {
         writes: &[Guarded<'_>],
     ) -> Result<Vec<TableStep>, RequestError> {
         let unique = self.unique_table(table)?;
+        // The shard would take the edits below for those of a statement.
+        unique
+            .schema
+            .check_direct_write()
+            .map_err(|it| violation(&it.with_table(&table.name), &[]))?;
         let delete = Arc::new(Action {
             revision: Some(unique.schema.revision),
             if_present: IfPresent::Delete,

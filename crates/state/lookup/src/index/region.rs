@@ -3,12 +3,10 @@
 //! The condition is multiplied out into alternatives, each of which allows one interval of values
 //! in every column. Values are compared in their encoded form, which has the same order.
 
-use std::array::from_fn;
 use std::cmp::{max, min};
 
 use breccia_shard::cells::Scalar;
 use breccia_shard::entries::{put_row_key, put_value};
-use breccia_types::limits::INDEX_COLUMNS_MAX;
 use bytes::Bytes;
 
 use super::span::Span;
@@ -17,7 +15,7 @@ use crate::{Comparison, Condition, KEY};
 
 /// An interval for each column of an index, followed by one for the row's key. None is empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Region([Interval; INDEX_COLUMNS_MAX + 1]);
+pub(super) struct Region(Vec<Interval>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Interval {
@@ -46,10 +44,10 @@ impl Region {
     /// those of the index, followed by `_key`.
     pub(super) fn covering(condition: &Condition, columns: &[&str]) -> Vec<Self> {
         let (column, interval) = match condition {
-            Condition::Unknown => return vec![Self::whole()],
+            Condition::Unknown => return vec![Self::whole(columns)],
             Condition::All(parts) => {
                 let parts = parts.iter().map(|part| Self::covering(part, columns));
-                return parts.reduce(intersection).unwrap_or_else(|| vec![Self::whole()]);
+                return parts.reduce(intersection).unwrap_or_else(|| vec![Self::whole(columns)]);
             }
             Condition::Any(parts) => {
                 return union(parts.iter().map(|part| Self::covering(part, columns)));
@@ -72,7 +70,7 @@ impl Region {
                 (column, Interval { low: Edge::Start, high: Edge::BeforeNull })
             }
         };
-        let mut region = Self::whole();
+        let mut region = Self::whole(columns);
         let position = columns.iter().position(|name| *name == column.as_str());
         if let Some(place) = position.and_then(|at| region.0.get_mut(at)) {
             *place = interval;
@@ -131,8 +129,8 @@ impl Region {
         Span { lower, upper: Span::of_prefix(upper).upper }
     }
 
-    fn whole() -> Self {
-        Self(from_fn(|_| Interval::whole()))
+    fn whole(columns: &[&str]) -> Self {
+        Self(vec![Interval::whole(); columns.len()])
     }
 
     fn and(&self, other: &Self) -> Option<Self> {
@@ -155,11 +153,10 @@ impl Region {
 }
 
 fn union(parts: impl Iterator<Item = Vec<Region>>) -> Vec<Region> {
-    let whole = Region::whole();
     let mut regions = Vec::new();
     for region in parts.flatten() {
-        if region == whole {
-            return vec![whole];
+        if region.0.iter().all(|interval| *interval == Interval::whole()) {
+            return vec![region];
         }
         regions.push(region);
         if regions.len() > LOOKUP_RANGES_MAX {
@@ -174,7 +171,7 @@ fn intersection(mut left: Vec<Region>, mut right: Vec<Region>) -> Vec<Region> {
         // The earlier a column is in the index, the more entries its values exclude.
         let first_bounded = |regions: &[Region]| {
             let is_free = |at: &usize| regions.iter().any(|region| region.bounds_of(*at) == 0);
-            (0..=INDEX_COLUMNS_MAX).take_while(is_free).count()
+            (0..regions.first().map_or(0, |it| it.0.len())).take_while(is_free).count()
         };
         if first_bounded(&left) <= first_bounded(&right) {
             right = widened(right);

@@ -3,7 +3,7 @@
 //! They are part of the table rules and not of a table's options, so a client that rewrites the
 //! columns without knowing of indexes cannot drop one.
 
-use breccia_schema::{Change, Column, Rewrite, Schema, Unique};
+use breccia_schema::{Change, Column, ColumnId, Rewrite, Schema};
 use breccia_types::index::IndexError;
 use breccia_types::limits::{INDEX_COLUMNS_MAX, INDEXES_MAX, TABLE_INDEXES_MAX};
 use breccia_types::table::{RowKind, staged_name};
@@ -14,6 +14,10 @@ use super::{Changing, RulesRecord};
 use crate::records::Records;
 use crate::{MetaError, MetaRefusal, MetaReply, refused};
 use breccia_shard::rules::IndexRule;
+
+/// The limits below [`Level::SPILLS`], by which the logs of those levels must be replayed.
+const EARLIER_COLUMNS_MAX: usize = 4;
+const EARLIER_INDEXES_MAX: usize = 8;
 
 /// An index as the catalog of a SQL transaction lists it.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -131,9 +135,22 @@ impl Changing<'_, '_, '_> {
         if count >= INDEXES_MAX {
             return reject(IndexError::TooManyInCluster);
         }
+        let is_long = name.len().max(columns.join(",").len()) > 256;
+        if self.level < Level::SPILLS
+            && (columns.len() > EARLIER_COLUMNS_MAX
+                || is_long
+                || count >= 1_024
+                || self.is_full(&table)?)
+        {
+            let reason = "finish the upgrade before you create this index".to_owned();
+            return Ok(refused(MetaRefusal::Typed { reason }));
+        }
         self.add_index(&table, &name, columns)?;
         if let Some(staged) = self.records.table(&staged_name(&table.name))? {
             self.add_index(&staged, &name, columns)?;
+        }
+        if self.level >= Level::SPILLS {
+            self.imply_again(&table)?;
         }
         Ok(MetaReply::Table { table })
     }
@@ -147,7 +164,8 @@ impl Changing<'_, '_, '_> {
         let found = named.or_else(|| indexes.iter().find(|it| it.column_names().join(",") == name));
         let Some(dropped) = found.cloned() else { return Ok(MetaReply::Done) };
         if dropped.is_implied() && self.rules.wanted.typed.contains_key(&table.id) {
-            let reason = "the index belongs to a unique constraint; drop that with SQL".to_owned();
+            let reason =
+                "the index serves a constraint or another index; drop that with SQL".to_owned();
             return Ok(refused(MetaRefusal::Typed { reason }));
         }
         let staged = self.records.table(&staged_name(&table.name))?;
@@ -258,8 +276,8 @@ impl Changing<'_, '_, '_> {
         Ok(())
     }
 
-    /// Gives each unique constraint an index for queries, unless one has its columns, and removes
-    /// the implied indexes of former constraints.
+    /// Gives each unique constraint, foreign key and index of a schema an index for queries, unless
+    /// one serves it, and removes the implied indexes that are no longer needed.
     pub(super) fn imply_indexes(
         &mut self,
         table: &Table,
@@ -269,9 +287,20 @@ impl Changing<'_, '_, '_> {
         old.iter_mut().try_for_each(|index| self.locate(&mut index.columns, schema))?;
         let mut indexes = Vec::from_iter(old.iter().filter(|it| !it.is_implied()).cloned());
         if let Some(schema) = schema {
-            for unique in &schema.uniques {
-                let names = indexed_columns(unique, schema);
-                if names.is_empty() || indexes.iter().any(|it| it.column_names() == names) {
+            let key = indexed_columns(&schema.key.columns(), schema);
+            let uniques =
+                schema.uniques.iter().map(|it| (&it.name, it.to_form().key_columns(), false));
+            let declared = schema.indexes.iter().map(|it| (&it.name, it.form.key_columns(), false));
+            let references =
+                schema.foreign_keys.iter().map(|it| (&it.name, it.columns.clone(), true));
+            for (name, columns, needs_only_prefix) in uniques.chain(declared).chain(references) {
+                let names = indexed_columns(&columns, schema);
+                let serves =
+                    |own: &[String]| own == names || (needs_only_prefix && own.starts_with(&names));
+                if names.is_empty()
+                    || (needs_only_prefix && serves(&key))
+                    || indexes.iter().any(|it| serves(&it.column_names()))
+                {
                     continue;
                 }
                 let mut columns = typed(table, &names);
@@ -281,7 +310,7 @@ impl Changing<'_, '_, '_> {
                     Some(index) => index.id,
                     None => next_id(self.records)?,
                 };
-                let name = format!("{}{}", Index::IMPLIED_PREFIX, unique.name);
+                let name = format!("{}{name}", Index::IMPLIED_PREFIX);
                 indexes.push(Index { id, name, columns });
             }
         }
@@ -321,6 +350,12 @@ impl Changing<'_, '_, '_> {
         self.imply_indexes(table, Some(&*rule.schema))
     }
 
+    /// Whether a table has as many indexes as an earlier feature level allows.
+    fn is_full(&self, table: &Table) -> Result<bool, MetaError> {
+        Ok(self.records.level()? < Level::SPILLS
+            && self.rules.listed_indexes(table.id).len() >= EARLIER_INDEXES_MAX)
+    }
+
     /// Adds an index, unless the table cannot have it.
     fn add_index(
         &mut self,
@@ -330,7 +365,9 @@ impl Changing<'_, '_, '_> {
     ) -> Result<(), MetaError> {
         let is_monoid = table.to_ref().kind == RowKind::Monoid;
         let is_implied = name.starts_with(Index::IMPLIED_PREFIX);
-        if is_monoid || is_implied || self.rules.check_room(table.id, name, columns).is_err() {
+        let has_room =
+            self.rules.check_room(table.id, name, columns).is_ok() && !self.is_full(table)?;
+        if is_monoid || is_implied || !has_room {
             return Ok(());
         }
         let mut indexes = self.rules.indexes(table.id).to_vec();
@@ -348,15 +385,15 @@ impl Changing<'_, '_, '_> {
     }
 }
 
-/// Returns as many columns of a unique constraint as an index can have.
-fn indexed_columns(unique: &Unique, schema: &Schema) -> Vec<String> {
+/// Returns as many of these columns as an index can have.
+fn indexed_columns(columns: &[ColumnId], schema: &Schema) -> Vec<String> {
     let mut names = Vec::new();
-    for column in unique.columns.iter().filter_map(|id| schema.column_with_id(*id)) {
+    for column in columns.iter().filter_map(|id| schema.column_with_id(*id)) {
         if column.mirror_type() != ColumnType::Json && !names.contains(&column.name) {
             names.push(column.name.clone());
         }
     }
-    names.truncate(INDEX_COLUMNS_MAX);
+    names.truncate(if schema.is_packed { INDEX_COLUMNS_MAX } else { EARLIER_COLUMNS_MAX });
     names
 }
 

@@ -19,7 +19,9 @@ impl Changing<'_, '_, '_> {
         if self.is_protected(live.as_ref())? {
             return Ok(refused(MetaRefusal::TableProtected));
         }
-        if let Some(refusal) = self.unfinished_change(live.as_ref())? {
+        if let Some(refusal) =
+            self.unfinished_change(live.as_ref())?.or(self.bound_by_sql(live.as_ref())?)
+        {
             return Ok(refusal);
         }
         if discard {
@@ -168,7 +170,9 @@ impl Changing<'_, '_, '_> {
             (_, None) => Err(refused(MetaRefusal::UnknownTable)),
             _ if self.is_protected(live)? => Err(refused(MetaRefusal::TableProtected)),
             _ if self.rules.is_switching(name) => Err(refused(MetaRefusal::Superseded)),
-            (_, Some(copy)) => self.unfinished_change(live)?.map_or(Ok(copy), Err),
+            (_, Some(copy)) => {
+                self.unfinished_change(live)?.or(self.bound_by_sql(live)?).map_or(Ok(copy), Err)
+            }
         })
     }
 

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use breccia_schema::Schema;
 use breccia_types::limits::SCHEMAS_BYTES_MAX;
-use breccia_types::table::staged_name;
+use breccia_types::sql_name::SqlName;
+use breccia_types::table::{live_name, staged_name};
 use breccia_types::{Level, Partition, RequestError, Table, TableId, TableOptions, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -237,6 +238,11 @@ impl Changing<'_, '_, '_> {
             if self.is_protected(Some(&table))? {
                 return Ok(refused(MetaRefusal::TableProtected));
             }
+            // The objects of a temporary schema refer only to each other, and are dropped together.
+            let is_temporary = SqlName::of(name).temporary_owner().is_some();
+            if let Some(refusal) = self.bound_by_sql(Some(&table))?.filter(|_| !is_temporary) {
+                return Ok(refusal);
+            }
         }
         for name in names {
             drop_with_grants(self.records, name, None, self.level)?;
@@ -292,6 +298,14 @@ impl Changing<'_, '_, '_> {
         }))
     }
 
+    /// Returns a rejection if a table's rows can be replaced only by SQL.
+    pub(super) fn bound_by_sql(
+        &self,
+        table: Option<&Table>,
+    ) -> Result<Option<MetaReply>, MetaError> {
+        table.map_or(Ok(None), |table| bound_by_sql(self.records, table))
+    }
+
     /// Returns a rejection if publishing a staged copy would undo a schema change.
     pub(super) fn outdated_copy(
         &self,
@@ -320,6 +334,7 @@ impl Changing<'_, '_, '_> {
                 one.columns == other.columns
                     && one.checks == other.checks
                     && one.uniques == other.uniques
+                    && one.indexes == other.indexes
                     && one.key == other.key
             }
             (one, other) => one.is_none() && other.is_none(),
@@ -369,6 +384,24 @@ impl RulesRecord {
         self.keep_counters(records, table)?;
         self.remove_schema(records, table).map(drop)
     }
+}
+
+/// Returns a rejection if a table belongs to a foreign key, or stands for another SQL object.
+pub(crate) fn bound_by_sql(
+    records: &Records<'_, '_>,
+    table: &Table,
+) -> Result<Option<MetaReply>, MetaError> {
+    let rule = records.schema_rule(table.id)?.filter(|_| live_name(&table.name).is_none());
+    let name = &table.name;
+    Ok(match rule.map(|rule| rule.schema) {
+        Some(schema) if schema.has_links() => Some(rejected(format!(
+            "table {name:?} belongs to a foreign key; use SQL, or drop that constraint first"
+        ))),
+        Some(schema) if schema.object.is_some() => {
+            Some(rejected(format!("{name:?} is a SQL object, not a table; change it with SQL")))
+        }
+        _ => None,
+    })
 }
 
 const fn rejected(reason: String) -> MetaReply {

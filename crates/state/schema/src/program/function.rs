@@ -1,7 +1,8 @@
 //! The closed list of functions, operators and casts that programs may use.
 //!
 //! Nothing on the list depends on a session, Unicode tables, time zones, a math library or regular
-//! expressions, all of which can differ between the builds in one cluster.
+//! expressions, all of which can differ between the builds in one cluster. `lower` and `upper` are the
+//! exceptions: Unicode keeps case pairs stable, so builds differ only for newly assigned letters.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -22,12 +23,16 @@ const OTHERS: &str = "+ - * / % & | # << >> abs ceil ceiling div floor mod round
     -> ->> #> #>> ? @> <@ json_typeof jsonb_array_length jsonb_set jsonb_typeof \
     && array_append array_length array_remove cardinality num_nonnulls num_nulls";
 
+/// The functions that only the definition of a table may call.
+const FOR_DEFINITIONS: [&str; 4] = ["lower", "md5", "reverse", "upper"];
+
 /// The permitted overloads of each name.
 static LIST: LazyLock<BTreeMap<&str, Vec<&Routine>>> = LazyLock::new(|| {
     let overloads = |name: &str| -> Vec<&'static Routine> {
         routines::named(name).iter().copied().filter(|routine| is_permitted(routine)).collect()
     };
-    COMPARISONS.into_iter().chain(OTHERS.split(' ')).map(|name| (name, overloads(name))).collect()
+    let names = COMPARISONS.into_iter().chain(OTHERS.split(' ')).chain(FOR_DEFINITIONS);
+    names.map(|name| (name, overloads(name))).collect()
 });
 
 /// One overload from the closed list, which its name and the types of its arguments identify.
@@ -80,6 +85,11 @@ impl Function {
         self.result
     }
 
+    /// Whether only the definition of a table may call the function, and not a write.
+    pub fn is_for_definitions(&self) -> bool {
+        FOR_DEFINITIONS.contains(&self.name())
+    }
+
     /// Whether the worst case takes the product of the arguments' sizes.
     pub(super) fn is_search(&self) -> bool {
         matches!(self.name(), "~~" | "!~~" | "@>" | "<@")
@@ -119,6 +129,7 @@ fn accepts(routine: &Routine, types: &[Type]) -> bool {
     let fits = |(pattern, ty): (&Pattern, &Type)| match pattern {
         Pattern::Exact(declared) => declared == ty,
         Pattern::Any => true,
+        Pattern::AnyEnum => false,
         Pattern::AnyArray | Pattern::AnyCompatibleArray => ty.is_array,
         Pattern::AnyElement | Pattern::AnyCompatible => !ty.is_array,
         // `||` converts such an argument to text.

@@ -1,6 +1,7 @@
 //! The rows that a command needs, which it must not access while a transaction has locked them.
 
 use breccia_schema::is_draft;
+use breccia_types::edit::{Edit, Guard};
 use breccia_types::kv::KvWrite;
 use breccia_types::transaction::Step;
 use breccia_types::{Slot, TableId};
@@ -13,6 +14,8 @@ use super::{PlacedStep, Request};
 pub enum LockMode {
     /// The row is only read.
     Read,
+    /// The row is only read, and no open transaction may be about to delete it.
+    KeyShare,
     /// An operand is merged into the row.
     Merge,
     /// The row is replaced or deleted.
@@ -57,7 +60,8 @@ impl LockMode {
     /// Whether two uses of a row exclude each other.
     #[must_use]
     pub fn conflicts_with(self, other: Self) -> bool {
-        self != other || self == Self::Exclusive
+        let reads = |mode| matches!(mode, Self::Read | Self::KeyShare);
+        !(reads(self) && reads(other)) && (self != other || self == Self::Exclusive)
     }
 
     const fn of_write(write: &KvWrite) -> Self {
@@ -67,6 +71,7 @@ impl LockMode {
     pub(super) const fn of_step(step: &Step) -> Self {
         match step {
             Step::Check { .. } => Self::Read,
+            Step::Edit(Edit { guard: Guard::Exists, .. }) => Self::KeyShare,
             Step::Write(write) => Self::of_write(write),
             _ => Self::Exclusive,
         }

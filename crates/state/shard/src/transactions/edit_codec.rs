@@ -22,6 +22,7 @@ const CHANGES: u8 = 2;
 const HOLDS: u8 = 3;
 const LACKS: u8 = 4;
 const TAG: u8 = 5;
+const EXISTS: u8 = 6;
 
 pub(super) fn put_edit(to: &mut Writer<'_>, edit: &Edit, last: &mut LastAction) {
     edit.table.put(to);
@@ -31,6 +32,7 @@ pub(super) fn put_edit(to: &mut Writer<'_>, edit: &Edit, last: &mut LastAction) 
     to.put_bytes(&edit.arguments);
     match &edit.guard {
         Guard::None => to.put_u8(NO_GUARD),
+        Guard::Exists => to.put_u8(EXISTS),
         Guard::Value(value) => {
             to.put_u8(VALUE);
             to.put_option(value.as_ref(), |to, value| to.put_bytes(value));
@@ -59,6 +61,7 @@ pub(super) fn take_edit(from: &mut Reader, last: &mut LastAction) -> Result<Edit
     let arguments = from.take_bytes()?;
     let guard = match from.take_u8()? {
         NO_GUARD => Guard::None,
+        EXISTS => Guard::Exists,
         VALUE => Guard::Value(from.take_option(Reader::take_bytes)?),
         CHANGES => Guard::Changes(from.take_bool()?),
         HOLDS => Guard::Holds(take_unique(from)?),
@@ -103,6 +106,7 @@ mod tests {
         for (guard, expected) in [
             (Guard::Holds(value), "\x03\x02abcdefghijklmnop"),
             (Guard::Lacks(value), "\x04\x02abcdefghijklmnop"),
+            (Guard::Exists, "\x06"),
             (Guard::Tag(RowTag(digest)), "\x05abcdefghijklmnop"),
         ] {
             let edit = Edit { guard, ..Edit::new(ENTRIES.table, "k".into(), Arc::default()) };

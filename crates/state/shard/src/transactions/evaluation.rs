@@ -155,7 +155,11 @@ impl Evaluation {
         if !has_guarded_value(codec.as_deref_mut(), edit, old.as_ref()) {
             return Err(Stop::Guard);
         }
-        if let Guard::Tag(tag) = edit.guard
+        if edit.guard == Guard::Exists {
+            return old
+                .map(|_| Step::Check { table, key: id.key, expected: None })
+                .ok_or(Stop::Guard);
+        } else if let Guard::Tag(tag) = edit.guard
             && edit.action.if_present != IfPresent::Skip
         {
             check_tag(transaction, edit, tag)?;

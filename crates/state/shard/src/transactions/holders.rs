@@ -138,7 +138,7 @@ fn add<K: Ord>(all: &mut BTreeMap<K, Counts>, key: K, by: Counts) {
 impl Counts {
     fn of(mode: LockMode, count: i32) -> Self {
         match mode {
-            LockMode::Read => Self { read: count, ..Self::default() },
+            LockMode::Read | LockMode::KeyShare => Self { read: count, ..Self::default() },
             LockMode::Merge => Self { merge: count, ..Self::default() },
             LockMode::Exclusive => Self { exclusive: count, ..Self::default() },
         }

@@ -255,7 +255,7 @@ impl LockedRow {
 
     fn put(&self, to: &mut Writer<'_>) {
         to.put_u8(match self.mode {
-            LockMode::Read => READ,
+            LockMode::Read | LockMode::KeyShare => READ,
             LockMode::Merge => MERGE,
             LockMode::Exclusive => EXCLUSIVE,
         });

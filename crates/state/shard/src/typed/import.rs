@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use breccia_schema::{Key, KeyCodec, Result, RowEncoder, Schema, Value};
+use breccia_schema::{Column, Key, KeyCodec, Result, RowEncoder, Schema, Value};
 use breccia_types::Timestamp;
 use bytes::Bytes;
 
@@ -93,14 +93,26 @@ impl RowCompleter {
     ) -> Result<CompleteRow> {
         let Self { schema, names, keys, encoder, buffers, key_values, is_json, .. } = self;
         let members = Members::scan(schema, names, row, buffers)?;
-        let value = encoder.encode_with(|position, column, out| {
-            let start = out.len();
+        let write = |position, column: &Column, out: &mut String| {
             let identity = identities.iter().find(|it| it.position == position);
             match (identity.and_then(|it| it.value), members.get(position)) {
-                (Some(number), _) => column.encode(&Value::Int(number), out)?,
-                (None, Some(json)) if *is_json => column.encode_imported_json(json, out)?,
-                (None, Some(json)) => column.encode_imported(json, out)?,
-                (None, None) => column.encode_default(now, out)?,
+                (Some(number), _) => column.encode(&Value::Int(number), out),
+                (None, Some(json)) if *is_json => column.encode_imported_json(json, out),
+                (None, Some(json)) => column.encode_imported(json, out),
+                (None, None) => column.encode_default(now, out),
+            }
+        };
+        let mut read = |id| {
+            let found = schema.position_of(id).zip(schema.column_with_id(id));
+            let Some((position, column)) = found else { return Ok(Value::Null) };
+            let mut json = String::new();
+            write(position, column, &mut json).and_then(|()| column.decode(&json))
+        };
+        let value = encoder.encode_with(|position, column, out| {
+            let start = out.len();
+            match column.generate(&mut read, &mut 0)? {
+                Some(value) if members.get(position).is_none() => column.encode(&value, out)?,
+                _ => write(position, column, out)?,
             }
             if keys.positions().contains(&position)
                 && let Some(value) = key_values.get_mut(position)

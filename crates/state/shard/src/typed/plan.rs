@@ -32,6 +32,7 @@ pub(super) struct Plan {
     /// `None` unless the schema is packed.
     stored_names: Option<Names>,
     keys: KeyCodec,
+    has_computed: bool,
     /// The JSON that a rewrite gives to absent members, by position.
     fills: BTreeMap<usize, String>,
     retypings: BTreeMap<usize, Retyping>,
@@ -68,6 +69,7 @@ impl Plan {
             sent_names: Names::sent(&schema),
             stored_names: schema.is_packed.then(|| Names::stored(&schema)),
             keys: KeyCodec::new(&schema),
+            has_computed: schema.has_computed(),
             schema,
             fills,
             retypings,
@@ -132,6 +134,13 @@ impl Plan {
         }
         if let Some(error) = missing {
             return Err(error);
+        }
+        if self.has_computed {
+            let mut read = |id| {
+                let found = self.schema.position_of(id).zip(self.schema.column_with_id(id));
+                found.map_or(Ok(Value::Null), |(at, column)| column.decode(members.json(at)))
+            };
+            self.schema.check_computed(&mut read, spent)?;
         }
         for check in &self.schema.checks {
             let before = *spent;

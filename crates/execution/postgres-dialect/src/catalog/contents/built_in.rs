@@ -8,8 +8,8 @@ use crate::catalog::rows::{Builder, array, count};
 use crate::catalog::{Schema, Scope, definitions, names, oids};
 
 pub(super) fn schemas(scope: &Scope<'_>, rows: &mut Builder<'_>) {
-    for schema in Schema::ALL {
-        rows.row().set("oid", schema.oid()).set_all(&["nspname", "schema_name"], schema.name());
+    for (name, oid) in scope.schemas() {
+        rows.row().set("oid", oid).set_all(&["nspname", "schema_name"], name);
         rows.set("nspowner", OWNER.oid).set("schema_owner", OWNER.name);
         rows.set("catalog_name", scope.session.database());
     }

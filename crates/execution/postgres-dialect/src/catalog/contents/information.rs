@@ -19,7 +19,7 @@ fn yes_or_no(truth: bool) -> &'static str {
 
 fn start_row(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
     rows.row().set("table_catalog", scope.session.database());
-    rows.set("table_schema", relation.schema().name()).set("table_name", relation.name());
+    rows.set("table_schema", &*relation.schema()).set("table_name", &*relation.name());
 }
 
 pub(super) fn table(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
@@ -72,7 +72,7 @@ pub(super) fn sequence(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Bui
         && sequence.is_serial
     {
         rows.row().set("sequence_catalog", scope.session.database());
-        rows.set("sequence_schema", relation.schema().name()).set("sequence_name", relation.name());
+        rows.set("sequence_schema", &*relation.schema()).set("sequence_name", &*relation.name());
         set_type(scope, sequence.ty.oid(), rows);
         set_precision(sequence.ty, Modifier::NONE, rows);
         rows.set_all(&["start_value", "minimum_value", "increment"], "1");
@@ -146,7 +146,7 @@ pub(super) fn constraints(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut 
         for position in 0..row_count {
             start_row(scope, relation, rows);
             rows.set("constraint_catalog", scope.session.database());
-            rows.set("constraint_schema", Schema::Public.name());
+            rows.set("constraint_schema", &*relation.schema());
             rows.set("constraint_name", constraint.name.as_str());
             if matches!(constraint.kind, ConstraintKind::Unique { .. }) {
                 rows.set("constraint_type", "UNIQUE").set("nulls_distinct", "YES");

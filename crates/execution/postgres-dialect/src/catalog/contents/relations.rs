@@ -7,15 +7,15 @@ use crate::catalog::constraint::{Constraint, ConstraintKind};
 use crate::catalog::role::OWNER;
 use crate::catalog::rows::{Builder, array, count};
 use crate::catalog::sequence::{identity_max, shown_default};
-use crate::catalog::{IndexKind, Relation, Schema, Scope, names, oids, types};
+use crate::catalog::{IndexKind, Relation, Scope, names, oids, types};
 
 /// The `reltuples` of a relation whose size is not known.
 const UNKNOWN_ROW_COUNT: f64 = -1.0;
 
-pub(super) fn class(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
+pub(super) fn class(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
     let is_user_table = matches!(relation, Relation::Table(_));
-    rows.row().set("oid", relation.oid()).set("relname", relation.name());
-    rows.set("relnamespace", relation.schema().oid()).set("relowner", OWNER.oid);
+    rows.row().set("oid", relation.oid()).set("relname", &*relation.name());
+    rows.set("relnamespace", scope.schema_oid(&relation.schema())).set("relowner", OWNER.oid);
     rows.set("reltuples", UNKNOWN_ROW_COUNT).set("relnatts", count(relation.attributes().count()));
     rows.set("relpersistence", "p").set("relispopulated", true);
     rows.set("relhasindex", relation.has_indexes());
@@ -70,10 +70,10 @@ pub(super) fn defaults(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Bui
 pub(super) fn sequence(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
     let Relation::Sequence(sequence) = relation else { return };
     rows.row().set("seqrelid", sequence.oid).set("seqtypid", sequence.ty.oid());
-    rows.set("schemaname", relation.schema().name()).set("sequencename", relation.name());
+    rows.set("schemaname", &*relation.schema()).set("sequencename", &*relation.name());
     rows.set("sequenceowner", OWNER.name).set("cycle", false);
     rows.set("data_type", names::reference(scope, sequence.ty.oid(), Type::REGTYPE));
-    rows.set_all(&["seqstart", "start_value"], sequence.start);
+    rows.set_all(&["seqstart", "start_value"], sequence.identity.start);
     rows.set_all(&["seqmax", "max_value"], identity_max(sequence.ty));
     rows.set_all(&["seqmin", "min_value", "seqincrement", "increment_by"], 1);
     rows.set_all(&["seqcache", "cache_size"], 1);
@@ -84,7 +84,7 @@ pub(super) fn index(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_
     let key_types = || index.columns.iter().map(|column| column.ty);
     rows.row().set("indexrelid", index.oid).set("indrelid", index.table.oid());
     rows.set_all(&["indnatts", "indnkeyatts"], count(index.columns.len()));
-    rows.set("indisunique", index.kind != IndexKind::Plain);
+    rows.set("indisunique", index.is_unique());
     rows.set("indisprimary", index.kind == IndexKind::Primary);
     rows.set_all(&["indimmediate", "indisvalid", "indisready", "indislive"], true);
     rows.set("indkey", array(index.numbers.iter().copied()));
@@ -96,7 +96,8 @@ pub(super) fn index(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_
 pub(super) fn constraints(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
     for constraint in Constraint::all_of(relation, scope.catalog) {
         rows.row().set("oid", constraint.oid).set("conname", constraint.name.as_str());
-        rows.set("connamespace", Schema::Public.oid()).set("conrelid", relation.oid());
+        rows.set("connamespace", scope.schema_oid(&relation.schema()))
+            .set("conrelid", relation.oid());
         rows.set("conkey", array(constraint.numbers().map(count)));
         rows.set_all(&["conenforced", "convalidated", "conislocal"], true);
         rows.set_all(&["confupdtype", "confdeltype", "confmatchtype"], " ");
@@ -118,7 +119,7 @@ pub(super) fn constraints(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut 
 
 pub(super) fn table(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
     if relation.is_table_or_view() && !relation.is_view() {
-        rows.row().set("schemaname", relation.schema().name()).set("tablename", relation.name());
+        rows.row().set("schemaname", &*relation.schema()).set("tablename", &*relation.name());
         rows.set("tableowner", OWNER.name).set("hasindexes", relation.has_indexes());
         rows.set_all(&["hasrules", "hastriggers", "rowsecurity"], false);
     }
@@ -126,7 +127,7 @@ pub(super) fn table(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_
 
 pub(super) fn view(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
     if relation.is_view() {
-        rows.row().set("schemaname", relation.schema().name()).set("viewname", relation.name());
+        rows.row().set("schemaname", &*relation.schema()).set("viewname", &*relation.name());
         rows.set("viewowner", OWNER.name);
     }
 }
@@ -135,16 +136,16 @@ pub(super) fn view(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>
 pub(super) fn index_summary(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
     let Relation::Index(index) = relation else { return };
     let table = Relation::Table(&index.table);
-    rows.row().set("schemaname", table.schema().name());
-    rows.set("relid", table.oid()).set_all(&["tablename", "relname"], table.name());
-    rows.set("indexrelid", index.oid).set_all(&["indexname", "indexrelname"], relation.name());
+    rows.row().set("schemaname", &*table.schema());
+    rows.set("relid", table.oid()).set_all(&["tablename", "relname"], &*table.name());
+    rows.set("indexrelid", index.oid).set_all(&["indexname", "indexrelname"], &*relation.name());
     rows.set("indexdef", index.definition(&table.qualified_name()));
 }
 
 /// Clients list tables through these views. The counters are not measured, so they stay null.
 pub(super) fn table_statistics(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
     if matches!(relation, Relation::Table(_)) {
-        rows.row().set("schemaname", relation.schema().name());
-        rows.set("relid", relation.oid()).set("relname", relation.name());
+        rows.row().set("schemaname", &*relation.schema());
+        rows.set("relid", relation.oid()).set("relname", &*relation.name());
     }
 }

@@ -6,8 +6,8 @@ use breccia_postgres_values::{Call, Error, Pattern as P, Result, SqlState, Type,
 use breccia_types::connection::Signal;
 
 use super::{Function, NO_ARGUMENTS, flag, function};
+use crate::catalog::Scope;
 use crate::catalog::rows::array;
-use crate::catalog::{Schema, Scope};
 
 /// Clients parse the first two words.
 const VERSION: &str = concat!("PostgreSQL 18.0 (Breccia ", env!("CARGO_PKG_VERSION"), ")");
@@ -26,7 +26,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("current_database", NO_ARGUMENTS, P::NAME, database),
     function("current_catalog", NO_ARGUMENTS, P::NAME, database),
     function("current_schema", NO_ARGUMENTS, P::NAME, |scope, _| {
-        Ok(scope.explicit_search_path().first().map(|schema| schema.name()).into())
+        Ok(scope.explicit_search_path().first().map(|schema| &**schema).into())
     }),
     function("current_schemas", &[&[P::BOOL]], P::Exact(Type::NAME.array()), schemas),
     function("pg_backend_pid", NO_ARGUMENTS, P::INT4, |scope, _| {
@@ -60,7 +60,7 @@ fn database(scope: &Scope<'_>, _: &Call<'_>) -> Result<Value> {
 
 fn schemas(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
     let path = if call.bool(0)? { scope.search_path() } else { scope.explicit_search_path() };
-    Ok(array(path.into_iter().map(Schema::name)))
+    Ok(array(path.iter().map(|schema| &**schema)))
 }
 
 fn current_setting(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {

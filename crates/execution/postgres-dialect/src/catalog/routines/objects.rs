@@ -63,7 +63,7 @@ fn find(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
 }
 
 fn relation<'a>(scope: &Scope<'a>, call: &Call<'_>) -> Result<Option<Relation<'a>>> {
-    Ok(scope.catalog.relation_with_oid(first_oid(call)?))
+    Ok(scope.relation_with_oid(first_oid(call)?))
 }
 
 /// A built-in object is visible if it exists, because users cannot create one that hides it.
@@ -99,7 +99,10 @@ fn index(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
 
 fn constraint(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
     let oid = first_oid(call)?;
-    let table = scope.catalog.relation_with_oid(oids::table_of_constraint(oid));
+    let table = match oids::table_of_part(oid) {
+        Some(table) => scope.relation_with_oid(table),
+        None => scope.objects().find(|it| oids::is_in_long_block(oid, it.id)).map(Relation::Table),
+    };
     let all = table.map(|table| Constraint::all_of(table, scope.catalog)).unwrap_or_default();
     let Some(found) = all.iter().find(|it| it.oid == oid) else { return Ok(Value::Null) };
     Ok(found.definition(scope, flag(call, 1))?.into())
@@ -108,7 +111,7 @@ fn constraint(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
 /// A `pg_node_tree` holds the text of its expression.
 fn expression(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
     let sql = call.text(0)?;
-    match scope.catalog.relation_with_oid(names::oid_of(call.value(1)?)?) {
+    match scope.relation_with_oid(names::oid_of(call.value(1)?)?) {
         Some(Relation::Table(table)) if flag(call, 2) && !sql.starts_with("nextval(") => {
             Ok(ddl::prettify(sql, table, scope)?.into())
         }

@@ -8,7 +8,7 @@ use breccia_postgres_values::{Call, Error, Pattern as P, Result, SqlState, Type,
 use super::{Function, Overloads, function};
 use crate::catalog::procedure::Procedure;
 use crate::catalog::role::Role;
-use crate::catalog::{Relation, Right, Schema, Scope, names, oids};
+use crate::catalog::{Relation, Right, Scope, names, oids};
 
 /// Lists each way to name the object, after an optional role and before the privileges.
 macro_rules! overloads {
@@ -110,7 +110,7 @@ fn role(scope: &Scope<'_>, value: &Value) -> Result<u32> {
 fn relation<'a>(scope: &Scope<'a>, value: &Value) -> Result<Option<Relation<'a>>> {
     match value {
         Value::Text(name) => names::relation(scope, name).map(Some),
-        oid => Ok(scope.catalog.relation_with_oid(names::oid_of(oid)?)),
+        oid => Ok(scope.relation_with_oid(names::oid_of(oid)?)),
     }
 }
 
@@ -132,9 +132,9 @@ fn column(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
 fn schema(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
     let question = Question::new(scope, call, 1)?;
     let exists = match question.object {
-        Value::Text(name) if Schema::named(name).is_some() => true,
+        Value::Text(name) if scope.has_schema(name) => true,
         Value::Text(name) => return Err(names::undefined(Type::REGNAMESPACE, name)),
-        oid => Schema::with_oid(names::oid_of(oid)?).is_some(),
+        oid => scope.schemas().any(|(_, own)| oid.int() == Ok(own.into())),
     };
     question.answer(exists, &["usage"], &["create"])
 }

@@ -122,9 +122,10 @@ impl Draft<'_, '_> {
                 self.check_key_name(it).is_err()
             })
         };
-        self.schema.add_unique(name.clone(), ids, true);
-        let columns = columns.to_vec();
-        self.alterations.push(Alteration::AddUnique { name, columns, is_constraint: true });
+        let ids: Vec<_> = ids;
+        let form = breccia_schema::IndexForm::plain(&ids);
+        self.schema.add_unique(name.clone(), form.clone(), true);
+        self.alterations.push(Alteration::AddUnique { name, form, is_constraint: true });
         Ok(())
     }
 

@@ -123,7 +123,7 @@ fn column_change(parser: &mut Parser<'_>) -> Result<Clause> {
 }
 
 fn added_identity(parser: &mut Parser<'_>, column: String) -> Result<Clause> {
-    let mut identity = Identity { kind: identity_kind(parser)?, start: 1 };
+    let mut identity = Identity::new(identity_kind(parser)?);
     parser.expect("as identity")?;
     let mut sequence = None;
     if parser.eat("(") {

@@ -52,7 +52,7 @@ fn serial(ty: &mut TypeName) -> Result<Option<Filler>> {
         return Err(Error::unsupported("an array of a serial type"));
     }
     ty.name = Name::plain(integer.name());
-    Ok(Some(Filler::Identity(Identity { kind: IdentityKind::Serial, start: 1 })))
+    Ok(Some(Filler::Identity(Identity::new(IdentityKind::Serial))))
 }
 
 fn default_or_identity(parser: &mut Parser<'_>) -> Result<Option<Filler>> {
@@ -75,7 +75,7 @@ fn default_or_identity(parser: &mut Parser<'_>) -> Result<Option<Filler>> {
         start = identity_start(parser)?;
         parser.expect(")")?;
     }
-    Ok(Some(Filler::Identity(Identity { kind, start })))
+    Ok(Some(Filler::Identity(Identity { start, ..Identity::new(kind) })))
 }
 
 /// Reads the options of an identity. Only its start may differ from the default.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use breccia_schema::{Column, Schema, Type};
+use breccia_schema::{Column, Schema};
 use breccia_store::{Reader, key};
 use breccia_types::{Level, TableId};
 use serde::{Deserialize, Serialize};
@@ -36,18 +36,10 @@ pub enum CounterChange {
     Reserve(u32),
     /// Makes this the next value, or else the column's start.
     Restart(Option<i64>),
-    /// Ensures that all further values are above this one.
+    /// Ensures that all further values follow this one.
     Raise(i64),
-}
-
-/// Returns the highest value of an identity column.
-#[must_use]
-pub fn value_max(column: &Column) -> i64 {
-    match column.ty {
-        Type::INT2 => i16::MAX.into(),
-        Type::INT4 => i32::MAX.into(),
-        _ => i64::MAX,
-    }
+    /// Makes this the value that was used last.
+    Set(i64),
 }
 
 /// Reads the counters of a family from a meta shard.
@@ -63,7 +55,7 @@ impl Counter {
     /// Returns the counter of an identity column, which `stored` lacks until its first use.
     #[must_use]
     pub fn of(column: &Column, stored: &[Self]) -> Option<Self> {
-        let last = column.identity.as_ref()?.start.saturating_sub(1);
+        let last = column.identity?.before_start();
         let found = stored.iter().find(|counter| counter.column == column.id.0);
         Some(found.copied().unwrap_or(Self { column: column.id.0, last }))
     }
@@ -128,13 +120,20 @@ impl Changing<'_, '_, '_> {
         let mut counters = self.records.counters(family)?;
         let stored = if step == CounterChange::Restart(None) { &[] } else { counters.as_slice() };
         let Some(mut counter) = Counter::of(column, stored) else { return superseded };
-        let after = counter.last;
+        let steps = column.identity.map(|identity| identity.steps).unwrap_or_default();
+        let mut after = counter.last;
         counter.last = match step {
             CounterChange::Reserve(count) => {
-                after.saturating_add(count.into()).min(value_max(column)).max(after)
+                if steps.cycles && steps.remaining(column.ty, after) == 0 {
+                    after = steps.first(column.ty).saturating_sub(steps.increment);
+                }
+                steps.advance(column.ty, after, count.into())
             }
-            CounterChange::Restart(next) => next.map_or(after, |next| next.saturating_sub(1)),
-            CounterChange::Raise(used) => after.max(used),
+            CounterChange::Restart(next) => {
+                next.map_or(after, |it| it.saturating_sub(steps.increment))
+            }
+            CounterChange::Raise(used) => steps.later(after, used),
+            CounterChange::Set(last) => last,
         };
         counter.store_in(&mut counters);
         self.records.put_counters(family, &counters);
@@ -214,9 +213,10 @@ impl Changing<'_, '_, '_> {
             let stored = self.records.counters(self.rules.typed.family(table))?;
             let skipped = rule.schema.columns.iter().filter_map(|column| {
                 let counter = Counter::of(column, &stored)?;
-                let left = value_max(column).saturating_sub(counter.last);
-                let skipped = (left / SKIPPED_DIVISOR).clamp(0, SKIPPED_MAX);
-                Some(Counter { last: counter.last + skipped, ..counter })
+                let steps = column.identity?.steps;
+                let skipped = steps.remaining(column.ty, counter.last) / SKIPPED_DIVISOR;
+                let last = steps.advance(column.ty, counter.last, skipped.min(SKIPPED_MAX));
+                Some(Counter { last, ..counter })
             });
             raised.insert(table, Vec::from_iter(skipped));
         }

@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use breccia_schema::Schema;
 use breccia_shard::schema_rules::SchemaRule;
+use breccia_types::access::RoleChange;
 use breccia_types::limits::{INDEXES_MAX, SCHEMAS_BYTES_MAX};
 use breccia_types::{IndexId, NodeId, TableId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Rename, Switch, rejected, table_or_copy};
 use crate::rules::{Changing, ListedIndex, PassOrigin, RulesRecord};
-use crate::{MetaError, MetaRefusal, MetaReply, encode, refused};
+use crate::{MetaError, MetaRefusal, MetaReply, encode, refused, users};
 
 /// A step of a transaction that alters tables.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -79,6 +80,9 @@ pub struct Migration {
     pub alterations: Vec<TableAlteration>,
     /// The leases of the drafts that must still exist.
     pub leases: BTreeSet<u64>,
+    /// The changes to users, whose grants name the tables as they are afterward.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub roles: Vec<RoleChange>,
 }
 
 /// The new schema and indexes of a table.
@@ -320,6 +324,8 @@ impl Changing<'_, '_, '_> {
             Some(refused(MetaRefusal::Superseded))
         } else if let Some(refusal) = self.obstacle_to_renames(migration)? {
             Some(refusal)
+        } else if let Err(reason) = users::changed_by(self.records, &migration.roles)? {
+            Some(rejected(reason))
         } else if adds_indexes && indexes > INDEXES_MAX {
             Some(rejected(breccia_types::index::IndexError::TooManyInCluster.to_string()))
         } else if migration.alterations.iter().any(|it| it.schema.is_some()) {
@@ -372,6 +378,13 @@ impl Changing<'_, '_, '_> {
             self.rules.end_draft(table, self.now);
         }
         self.switch_names(&migration, at)?;
+        // Another change of the users can have made these invalid since the prepare.
+        for (name, user) in users::changed_by(self.records, &migration.roles)?.unwrap_or_default() {
+            match user {
+                Some(user) => self.records.put_user(&user),
+                None => users::delete(self.records, &name)?,
+            }
+        }
         migration.alterations.into_iter().try_for_each(|it| self.alter(it, at))
     }
 
