@@ -21,7 +21,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-install test-deploy test-spark test test-release format lint soak sanitize prove prove-scale prove-repetitions prove-splits simulate-placement bench example-offers example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare postgres-clients sqlalchemy-suite clean
+.PHONY: help setup build run cluster install package image compose test-install test-deploy test-spark test test-release format lint soak sanitize prove prove-scale prove-repetitions prove-splits simulate-placement bench example-offers example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare postgres-clients applications sqlalchemy-suite clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' Makefile | sed 1d | expand -t 22
@@ -209,6 +209,10 @@ sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random statements w
 postgres-clients: $(BUILD_UNLESS_GIVEN) ## Compare what psql, drivers, ORMs and a notebook get from three secured nodes and from PostgreSQL; option: ONLY
 	@tools/build/setup.sh python3-venv default-jdk-headless:javac libpostgresql-jdbc-java
 	@tools/clients/postgres-clients.sh $(ONLY)
+
+applications: $(BUILD_UNLESS_GIVEN) ## Compare Django, Rails, dbt and pg_dump on three secured nodes and on PostgreSQL; options: NODES=1, ONLY
+	@tools/build/setup.sh python3-venv
+	@NODES=$(NODES) tools/clients/applications.sh $(ONLY)
 
 sqlalchemy-suite: $(BUILD_UNLESS_GIVEN) ## Run SQLAlchemy's compliance suite for dialects, and classify its failures; option: ONLY
 	@tools/build/setup.sh python3-venv

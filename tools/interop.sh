@@ -24,10 +24,11 @@ case ${1:-} in
   '') ;;
   lint)
     cd "$here/interop"
-    typed=(. ../../bench/python ../../examples/{clients,kafka})
+    typed=(. ../../bench/python ../../examples/{clients,kafka} ../clients/applications/run.py)
+    untyped=(../clients/{applications/django,sqlalchemy-suite})
     options=(--quiet --no-cache --config pyproject.toml --config 'src = [".", "../../bench/python"]')
-    "$to/bin/ruff" check "${options[@]}" "${typed[@]}" ../clients/sqlalchemy-suite
-    "$to/bin/ruff" format --check "${options[@]}" "${typed[@]}" ../clients/sqlalchemy-suite
+    "$to/bin/ruff" check "${options[@]}" "${typed[@]}" "${untyped[@]}"
+    "$to/bin/ruff" format --check "${options[@]}" "${typed[@]}" "${untyped[@]}"
     "$to/bin/mypy" --no-error-summary --cache-dir "$to/mypy-cache" "${typed[@]}"
     ;;
   */*) PYTHONPATH=$here/interop exec "$to/bin/python" "$@" ;;

@@ -139,7 +139,8 @@ report_times() {
 
 lint_scripts() {
   shellcheck --external-sources .ci/run tools/build/*.sh tools/compare/{moments,round-trip}.sh \
-    tools/clients/{example-offers,postgres-clients,sqlalchemy-suite}.sh tools/package/test-{package,rollouts}.sh \
+    tools/clients/{applications,example-offers,postgres-clients,sqlalchemy-suite}.sh \
+    tools/package/test-{package,rollouts}.sh \
     tools/test/{check-reuse,lint,needs,sanitize,test,tiers,time}.sh tools/servers/postgres.sh \
     bench/{everyday,imports}.sh &&
     tools/test/console.sh && tools/interop.sh lint && tools/clients/redis-libraries.sh lint &&

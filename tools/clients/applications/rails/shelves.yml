@@ -1,0 +1,3 @@
+first:
+  id: 5
+  name: first
