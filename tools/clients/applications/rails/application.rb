@@ -5,6 +5,8 @@ require "active_record/fixtures"
 
 ActiveRecord::Base.establish_connection(adapter: "postgresql", database: ENV.fetch("PGDATABASE"))
 ActiveRecord::Migration.verbose = false
+# Debian 12 has Rails 6.1.
+BEFORE_7 = ActiveRecord::VERSION::MAJOR < 7
 
 class Author < ActiveRecord::Base
   has_many :books
@@ -14,7 +16,8 @@ end
 
 class Book < ActiveRecord::Base
   belongs_to :author, touch: true
-  enum state: { draft: 0, published: 1 }
+  STATES = { draft: 0, published: 1 }.freeze
+  BEFORE_7 ? enum(state: STATES) : enum(:state, STATES)
 end
 
 class Shelf < ActiveRecord::Base; end
@@ -45,14 +48,15 @@ def use
   ActiveRecord::Base.connection.truncate_tables("books", "authors", "shelves")
 end
 
-migrations = ActiveRecord::MigrationContext.new("migrate", ActiveRecord::SchemaMigration)
+migrations = ActiveRecord::MigrationContext.new("migrate", *(ActiveRecord::SchemaMigration if BEFORE_7))
 case ARGV.first
 when "migrate" then migrations.migrate
 when "rollback" then migrations.migrate(0)
 when "use" then use
 when "load" then load "schema.rb"
 when "dump"
-  File.open("schema.rb", "w") { |it| ActiveRecord::SchemaDumper.dump(ActiveRecord::Base.connection, it) }
+  source = BEFORE_7 ? ActiveRecord::Base.connection : ActiveRecord::Base.connection_pool
+  File.open("schema.rb", "w") { |it| ActiveRecord::SchemaDumper.dump(source, it) }
   puts File.read("schema.rb")
 end
 p migrations.current_version, ActiveRecord::Base.connection.tables.sort
