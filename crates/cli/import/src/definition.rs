@@ -11,6 +11,7 @@ use breccia_transfer::exported::definition::Definition;
 use breccia_transfer::index::definitions::{self, IndexDefinition};
 use breccia_transfer::replace;
 use breccia_transfer::table::fixed_columns;
+use breccia_types::sql_name::SqlName;
 use serde_json::Value;
 
 use super::replacement::read_summary;
@@ -57,8 +58,10 @@ impl Creation {
 
     /// Adds the checks that the table was created without, if it has been kept.
     pub(super) async fn add_checks(&self, server: &Server, name: &str) -> Result<(), Failure> {
+        let SqlName { database, schema, name } = SqlName::of(name);
+        let table = [&database, &schema, &name].map(|part| quote_identifier(part)).join(".");
         for Check { name: check, sql, .. } in &self.unvalidated {
-            let [table, check] = [name, check].map(quote_identifier);
+            let check = quote_identifier(check);
             let statement = format!(
                 "alter table if exists {table} add constraint {check} check ({sql}) not valid"
             );
@@ -109,8 +112,39 @@ fn take_unvalidated(typed: &mut Value) -> Result<Vec<Check>, Failure> {
     let checks = typed.pointer_mut("/schema/checks").and_then(Value::as_array_mut);
     let is_unvalidated = |check: &mut Value| check.get("is_not_valid") == Some(&Value::Bool(true));
     let taken = checks.into_iter().flat_map(|all| all.extract_if(.., is_unvalidated));
-    serde_json::from_value(taken.collect())
-        .map_err(|error| Failure::fix(format!("the export has an unreadable check: {error}")))
+    let checks: Vec<Check> = serde_json::from_value(taken.collect())
+        .map_err(|error| Failure::fix(format!("the export has an unreadable check: {error}")))?;
+    match checks.iter().find(|check| !stays_enclosed(&check.sql)) {
+        Some(Check { name, .. }) => Err(Failure::fix(format!(
+            "check {name:?} of the export is not one expression: export the table again"
+        ))),
+        None => Ok(checks),
+    }
+}
+
+/// Whether SQL that is put between parentheses cannot close them, and so add to its statement.
+///
+/// Comments, dollar quotes and escape strings could hide a quote from this test. A node never prints
+/// them in a check, so they are rejected.
+fn stays_enclosed(sql: &str) -> bool {
+    let mut depth = 0_usize;
+    let mut quote = None;
+    let mut previous = ' ';
+    for next in sql.chars() {
+        match (quote, previous, next) {
+            (Some(open), ..) => quote = quote.filter(|_| next != open),
+            (_, _, ';' | '$') | (_, '-', '-') | (_, '/', '*') | (_, 'e' | 'E', '\'') => {
+                return false;
+            }
+            (_, _, '\'' | '"') => quote = Some(next),
+            (_, _, '(') => depth += 1,
+            (_, _, ')') if depth == 0 => return false,
+            (_, _, ')') => depth -= 1,
+            _ => {}
+        }
+        previous = next;
+    }
+    depth == 0 && quote.is_none()
 }
 
 /// Returns the definition in the file `_SUCCESS` of a part, which is the only place for it in CSV.
@@ -235,6 +269,24 @@ async fn record_inferred(server: &Server, name: &str, export: &Definition) -> Re
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_check_from_a_file_cannot_add_actions_to_its_statement() {
+        for (sql, is_enclosed) in [
+            ("((n > 0) AND (s <> ')''; --$'::text))", true),
+            (r#"("a)""b" ~ '\d(')"#, true),
+            ("true), drop column n, add check (true", false),
+            ("true) not valid; drop table t; alter table u add check (true", false),
+            ("true /* ( */), drop column n, add check (true /* ) */", false),
+            ("true -- (\n), drop column n, add check (true -- )\n", false),
+            ("s = $$($$), drop column n, add check (s = $$)$$", false),
+            (r"s = e'\''), drop column n, add check (s = e'\''", false),
+            ("(true", false),
+            ("s = '", false),
+        ] {
+            assert_eq!(stays_enclosed(sql), is_enclosed, "{sql}");
+        }
+    }
 
     #[test]
     fn a_column_that_cannot_hold_the_exported_type_rejects_the_export() {

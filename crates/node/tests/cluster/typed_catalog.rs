@@ -20,7 +20,7 @@ use crate::passes::ended;
 /// A table with a feed, the identity `id`, and the column `n`.
 pub(crate) fn definition() -> Definition {
     let column = |id, name: &str| Column::new(ColumnId(id), name, Type::INT4, Modifier::NONE);
-    let identity = Some(Identity { kind: IdentityKind::Serial, start: 1 });
+    let identity = Some(Identity::new(IdentityKind::Serial));
     let columns = vec![Column { identity, ..column(1, "id") }, column(2, "n")];
     let schema = Schema::new(columns, Vec::new(), Key::Generated).expect("is valid");
     Definition { options: TableOptions::default(), schema, feed: Some(Duration::from_secs(3_600)) }

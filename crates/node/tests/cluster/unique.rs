@@ -9,7 +9,7 @@ use breccia_node::typed::Definition;
 use breccia_node::{Credentials, Node, NodeConfig, StatementId, TableStep};
 use breccia_ring::slot_of;
 use breccia_schema::{
-    Assignment, Column, ColumnId, Function, Key, Modifier, Program, Schema, Type, Value,
+    Assignment, Column, ColumnId, Function, IndexForm, Key, Modifier, Program, Schema, Type, Value,
 };
 use breccia_shard::edits::Programs;
 use breccia_shard::kv::condition::tag_of;
@@ -39,7 +39,7 @@ fn schema(is_unique: bool) -> Schema {
     let columns = vec![Column::new(ColumnId(1), "n", Type::INT8, Modifier::NONE)];
     let mut schema = Schema::new(columns, Vec::new(), Key::Opaque).expect("is valid");
     if is_unique {
-        schema.add_unique("u".into(), vec![ColumnId(1)], true);
+        schema.add_unique("u".into(), IndexForm::plain(&[ColumnId(1)]), true);
     }
     schema
 }

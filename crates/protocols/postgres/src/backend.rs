@@ -13,6 +13,7 @@ use breccia_postgres_dialect::write::{Host, Isolation, Outcome, Write, WriteOpti
 use breccia_postgres_dialect::{Analyzed, Catalog, Translation, UserTable};
 use breccia_postgres_values::{Error, Result, Type, Value};
 use breccia_resources::memory::Account;
+use breccia_types::User;
 use breccia_types::connection::{Connections, Signal};
 use breccia_types::lock::LockCall;
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
 use crate::cancel::CancelKey;
+use crate::objects::Objects;
 
 /// The byte stream of a connection, which starts in plain text.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
@@ -47,9 +49,50 @@ pub trait Backend: Send + Sync {
     /// 57P03 if the node is not ready, or 28P01 if the password is wrong.
     fn sign_in<'a>(&'a self, login: Login<'a>) -> BoxFuture<'a, Result<Option<Arc<dyn Database>>>>;
 
+    /// Returns the parameters of a SCRAM exchange, if that replaces the request for this user's
+    /// password. The result must not reveal whether the user exists.
+    fn derivation(&self, _user: &str) -> Option<Derivation> {
+        None
+    }
+
+    /// Admits a client by its proof of the messages of a SCRAM exchange.
+    ///
+    /// # Errors
+    /// As [`Backend::sign_in`].
+    fn sign_in_by_proof<'a>(
+        &'a self,
+        _login: Login<'a>,
+        _exchange: &'a [u8],
+        _proof: &'a [u8],
+    ) -> BoxFuture<'a, Result<Proved>> {
+        Box::pin(async { Err(Error::unsupported("SCRAM")) })
+    }
+
+    /// The number of connections that the node accepts.
+    fn connections_max(&self) -> Option<usize> {
+        None
+    }
+
     /// Passes a key to [`Front::cancel`](crate::Front::cancel) on the other nodes that its
     /// process id names.
     fn forward_cancel(&self, key: CancelKey) -> BoxFuture<'_, ()>;
+}
+
+/// How a client derives its SCRAM key from its password.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Derivation {
+    /// The number of rounds.
+    pub iterations: u32,
+    /// The salt.
+    pub salt: Vec<u8>,
+}
+
+/// The result of a SCRAM exchange that has succeeded.
+pub struct Proved {
+    /// The node, as the client sees it.
+    pub database: Arc<dyn Database>,
+    /// Shows the client that the node has the user's verifier.
+    pub signature: [u8; 32],
 }
 
 /// The credentials of a client.
@@ -64,13 +107,28 @@ pub struct Login<'a> {
 }
 
 /// A node, as seen by one client that has signed in.
-pub trait Database: Send + Sync {
+pub trait Database: Objects {
     /// The name of the user whose permissions apply.
     fn user(&self) -> &str;
 
     /// Returns whether the user has a permission on all keys of a table.
     fn may(&self, _right: Right, _table: &str) -> bool {
         false
+    }
+
+    /// Returns whether the user has a permission that concerns no table.
+    fn has(&self, _right: Right) -> bool {
+        false
+    }
+
+    /// Returns the names and values of the settings that are stored for the user.
+    fn role_settings(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
+    /// Returns the users that the user may see, ordered by name.
+    fn users(&self) -> Arc<[User]> {
+        Arc::default()
     }
 
     /// Returns whether the client has proved that it is this user.

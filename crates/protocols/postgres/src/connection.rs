@@ -9,6 +9,7 @@ mod commands;
 mod cursors;
 mod queries;
 mod status;
+mod temporary;
 mod transactions;
 mod writes;
 
@@ -227,7 +228,7 @@ impl<'a> Connection<'a> {
 
     fn context(&mut self) -> Context {
         Context {
-            interval_style: Default::default(),
+            interval_style: self.settings.values().interval_style,
             transaction_time: self.transaction().started_at,
             statement_time: self.statement_time,
             zone: self.settings.values().zone.clone(),

@@ -3,6 +3,7 @@
 mod queries;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::statement::Command;
@@ -128,7 +129,7 @@ impl Execution<'_> {
             let Statement::Write { syntax, .. } = prepared.script.statement(prepared.index)? else {
                 return Err(Error::internal("the script lacks the write"));
             };
-            let types: Vec<_> = prepared.inner_types()?.iter().copied().map(Some).collect();
+            let types = prepared.present_types(scope.catalog)?;
             let analyzed =
                 write::analyze(&syntax, &types, &as_prepared(scope, prepared.context.as_ref()))?;
             check_columns(
@@ -146,12 +147,12 @@ impl Execution<'_> {
         types: &[Type],
         parameters: &Arc<[Value]>,
     ) -> Result<Completed> {
+        self.session.client.has_defined.store(true, Ordering::Relaxed);
         let types: Vec<_> = types.iter().copied().map(Some).collect();
         for _ in 0..=REPLANS_MAX {
             let defined = self.database().define(syntax, &types, self.request(parameters)).await?;
             if let Defined::Done { tag, count } = defined {
-                let rows = Vec::from_iter(syntax.returned_value().map(|it| vec![Value::Int(it)]));
-                return Ok(Completed { tag, count, rows });
+                return Ok(Completed { tag, count, rows: Vec::new() });
             }
             self.refresh().await?;
         }
@@ -209,7 +210,7 @@ impl Execution<'_> {
             settings: Mutex::new(self.session.settings.lock().clone()),
             statements: Arc::clone(&self.session.statements),
             cursors: self.session.cursors.clone(),
-            connections: Arc::clone(&self.session.connections),
+            seen: Arc::clone(&self.session.seen),
             waiter: None,
         };
         let running = self.workers.run(self.account.clone(), move |waiter| {

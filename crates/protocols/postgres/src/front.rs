@@ -17,6 +17,7 @@ use crate::metrics::Metrics;
 use crate::plans::PlanCache;
 use crate::socket::Socket;
 use crate::startup;
+use crate::statistics::Statistics;
 use crate::workers::Workers;
 
 /// The message for a client that connects while too many connections are open: SQLSTATE 53300.
@@ -34,6 +35,7 @@ pub(crate) struct Shared {
     pub(crate) cancels: CancelRegistry,
     pub(crate) workers: Arc<Workers>,
     pub(crate) plans: Arc<PlanCache>,
+    pub(crate) statistics: Arc<Statistics>,
     memory: MemoryPool,
 }
 
@@ -49,6 +51,7 @@ impl Front {
             cancels: CancelRegistry::default(),
             workers: Arc::new(Workers::new()),
             plans: Arc::new(PlanCache::new(plan_bytes)),
+            statistics: Arc::default(),
             memory,
         }))
     }

@@ -10,10 +10,12 @@
 mod backend;
 mod front;
 pub mod limits;
+mod objects;
 mod standalone;
 
 mod request;
 mod response;
+mod scram;
 mod socket;
 mod startup;
 
@@ -24,6 +26,7 @@ mod parameters;
 mod plans;
 mod portal;
 mod prepared;
+mod sequences;
 mod session;
 mod settings;
 mod transaction;
@@ -32,13 +35,15 @@ mod cancel;
 mod interrupts;
 mod memory;
 mod metrics;
+mod statistics;
 mod workers;
 
 pub use backend::{
-    Backend, CatalogFuture, Change, Database, Login, QueryEvent, QueryMode, QueryOptions, Results,
-    StatementRecord, Stream, WriteRequest,
+    Backend, CatalogFuture, Change, Database, Derivation, Login, Proved, QueryEvent, QueryMode,
+    QueryOptions, Results, StatementRecord, Stream, WriteRequest,
 };
 pub use cancel::CancelKey;
 pub use front::{Front, TOO_MANY_CONNECTIONS};
 pub use metrics::Metrics;
+pub use objects::Objects;
 pub use standalone::{Argument, Call, CallResult, QueryCall, QueryResult, Standalone};

@@ -32,6 +32,10 @@ pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
 pub const ERROR_FIELD_CHARS_MAX: usize = 4_000;
 /// The length of a statement's text in system views. Thousands of statements can share a long script.
 pub const EXCERPT_CHARS_MAX: usize = 4 << 10;
+/// The rows of a node's `pg_stat_statements`.
+pub const COUNTED_STATEMENTS_MAX: usize = 5_000;
+/// How long `drop database` waits for other connections to end.
+pub const VACATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The open portals and cursors of a connection.
 pub const PORTALS_MAX: usize = 256;
 /// The threads of a node that analyze long statements and run queries without user tables.

@@ -1,6 +1,6 @@
 //! Converts the parameters of a Bind message, and the arguments of `execute`.
 
-use breccia_postgres_dialect::{Environment, Scope};
+use breccia_postgres_dialect::{Catalog, Environment, Scope};
 use breccia_postgres_values::{
     Coercion, Context, Error, Result, SqlState, Type, Value, binary, cast, text,
 };
@@ -8,11 +8,12 @@ use breccia_postgres_values::{
 use crate::request::violation;
 
 /// Returns the type that a Parse message declares, or `None` if it must be inferred.
-pub(crate) fn declared_type(oid: u32) -> Result<Option<Type>> {
+pub(crate) fn declared_type(oid: u32, catalog: Option<&Catalog>) -> Result<Option<Type>> {
     if oid == 0 || oid == Type::UNKNOWN.oid() {
         return Ok(None);
     }
     Type::from_oid(oid)
+        .or_else(|| catalog?.enumeration(oid))
         .map(Some)
         .ok_or_else(|| Error::unsupported(format_args!("the type with OID {oid}")))
 }

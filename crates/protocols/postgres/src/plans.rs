@@ -95,7 +95,8 @@ impl Key {
         let mut key = Self(std::mem::take(&mut shape.outline));
         let values = settings.values();
         key.push(client.database.user());
-        key.push(client.database_name);
+        key.push(&client.database_name);
+        key.push(client.used_temporary_schema(catalog).unwrap_or_default());
         key.push(values.zone_name());
         key.push(values.search_path_text());
         key.0.push(0xff);
@@ -152,7 +153,7 @@ impl Miss {
                 shared.plan = Some(Arc::new(plan));
             }
             Planned::Write(analyzed) => {
-                let columns = analyzed.table.columns.len();
+                let columns = analyzed.last_write().map_or(0, |it| it.table.columns.len());
                 let write = WritePlan::new(*analyzed, names, memory, budget)?;
                 shared.size_bytes += write.memory.bytes() + columns * COLUMN_BYTES;
                 shared.write = Some(write);

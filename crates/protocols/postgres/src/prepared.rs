@@ -1,9 +1,10 @@
 //! Statements that have been parsed and analyzed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use breccia_postgres_dialect::catalog::PreparedEntry;
+use breccia_postgres_dialect::effects::{Projection, Split};
 use breccia_postgres_dialect::statement::{Command, Part};
 use breccia_postgres_dialect::syntax::Place;
 use breccia_postgres_dialect::tree::{Body, Expr, ExprKind, Output, Query, Source};
@@ -63,6 +64,8 @@ pub(crate) struct Script {
     pub(crate) text: String,
     /// Whether the text has the first character of a placeholder anywhere.
     pub(crate) may_have_placeholders: bool,
+    /// The hash of the text's outline, if it is one query or write.
+    pub(crate) fingerprint: OnceLock<u64>,
     _memory: Reservation,
 }
 
@@ -71,6 +74,8 @@ pub(crate) struct Plan {
     pub(crate) analyzed: Arc<Analyzed>,
     pub(crate) columns: Arc<[Output]>,
     pub(crate) is_local: bool,
+    /// The two steps in which the query runs, if its outputs call sequence functions.
+    pub(crate) split: Option<(Arc<Plan>, Arc<Projection>)>,
     /// Whether translating the query, or running it if it is local, is light work.
     pub(crate) is_light: bool,
     pub(crate) names: Namespace,
@@ -153,6 +158,13 @@ impl Prepared {
         Ok(types.get(..types.len() - self.literals.len()).unwrap_or_default())
     }
 
+    /// Returns those types for another analysis. An enum may have other labels by now.
+    pub(crate) fn present_types(&self, catalog: &Catalog) -> Result<Vec<Option<Type>>> {
+        let present =
+            |ty: &Type| ty.enumeration().and_then(|_| catalog.enumeration(ty.oid())).unwrap_or(*ty);
+        Ok(self.inner_types()?.iter().map(present).map(Some).collect())
+    }
+
     pub(crate) fn plan(&self) -> Result<&Arc<Plan>> {
         self.plan.as_ref().ok_or_else(|| Error::internal("the statement has no query"))
     }
@@ -169,6 +181,7 @@ impl Script {
         Self {
             may_have_placeholders: text.contains('$') || text.contains('?'),
             text,
+            fingerprint: OnceLock::new(),
             _memory: memory,
         }
     }
@@ -253,7 +266,12 @@ impl Plan {
         let bytes = 3 * (size_of::<Self>() + tree_bytes) + constant_bytes;
         budget.charge(bytes)?;
         memory.set(bytes);
+        let plan_source = |Split { source, projection }| {
+            let source = Self::new(source, names.clone(), memory.account().reservation(), budget)?;
+            Ok::<_, Error>((Arc::new(source), projection))
+        };
         Ok(Self {
+            split: Split::of(&analyzed).map(plan_source).transpose()?,
             columns: query.outputs.as_slice().into(),
             is_local: local::can_run(&analyzed),
             is_light: is_light
@@ -342,8 +360,9 @@ fn is_cheap(expr: &Expr) -> bool {
 
 /// Fails if a client that was told about the columns `described` would misread the rows.
 pub(crate) fn check_columns(described: &[Output], actual: &[Output]) -> Result<()> {
-    let is_equal =
-        |(a, b): (&Output, &Output)| a.name == b.name && a.ty == b.ty && a.modifier == b.modifier;
+    let is_equal = |(a, b): (&Output, &Output)| {
+        a.name == b.name && a.ty.oid() == b.ty.oid() && a.modifier == b.modifier
+    };
     if described.len() == actual.len() && described.iter().zip(actual).all(is_equal) {
         return Ok(());
     }

@@ -2,6 +2,7 @@
 
 use breccia_postgres_dialect::tree::Output;
 use breccia_postgres_values::{Context, Error, Result, SqlState, Type, Value, binary, text};
+use breccia_types::sql_name::SqlName;
 use bytes::{BufMut, BytesMut};
 use pgwire::messages::Message;
 use pgwire::messages::data::MESSAGE_TYPE_BYTE_ROW_DESCRITION as ROW_DESCRIPTION;
@@ -108,8 +109,9 @@ fn fields(severity: &str, error: &Error) -> Vec<(u8, String)> {
     add(b'H', error.hint());
     add(b'P', error.position().map(|position| position.to_string()).as_deref());
     add(b'W', error.context());
-    add(b's', error.table().map(|_| "public"));
-    add(b't', error.table());
+    let table = error.table().map(SqlName::of);
+    add(b's', table.as_ref().map(|table| &*table.schema));
+    add(b't', table.as_ref().map(|table| &*table.name));
     add(b'c', error.column());
     add(b'n', error.constraint());
     // asyncpg and JDBC recognize this error by the name of PostgreSQL's function that raises it.

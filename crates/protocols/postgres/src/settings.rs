@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_postgres_dialect::catalog::SettingEntry;
+use breccia_postgres_dialect::catalog::{OnCommit, SettingEntry};
 use breccia_postgres_dialect::write::{Isolation, WriteOptions};
-use breccia_postgres_values::{Error, Result, SqlState, Zone};
+use breccia_postgres_values::{Error, IntervalStyle, Result, SqlState, Zone};
 
 use self::kind::Kind;
 use self::table::{DEFAULT_SEARCH_PATH, DEFINITIONS, Definition, REPORTED};
@@ -27,6 +27,9 @@ pub(crate) struct Settings {
     lasting: Arc<Values>,
     /// The values that `reset` restores.
     initial: Arc<Values>,
+    /// The temporary tables that each commit empties or drops, oldest first. They are kept here,
+    /// because the failure of a statement and a rollback must restore them too.
+    commit_actions: Option<Arc<Vec<(String, OnCommit)>>>,
 }
 
 /// A value for each setting. Those that every statement needs are also kept in parsed form.
@@ -36,6 +39,7 @@ pub(crate) struct Values {
     pub(crate) size_bytes: usize,
     pub(crate) zone: Zone,
     pub(crate) extra_float_digits: i8,
+    pub(crate) interval_style: IntervalStyle,
     /// `None` stands for the default.
     pub(crate) search_path: Option<Arc<str>>,
     pub(crate) statement_timeout: Option<Duration>,
@@ -55,19 +59,26 @@ pub(crate) struct Values {
 }
 
 impl Settings {
-    /// Applies the names and values of a startup message.
-    pub(crate) fn new(user: &str, startup: &[(String, String)]) -> Result<Self> {
+    /// Returns the defaults for a user.
+    pub(crate) fn new(user: &str, is_superuser: bool) -> Result<Self> {
         let mut values = Values { extra_float_digits: 1, ..Values::default() };
         values.put("session_authorization", user)?;
-        let values = Arc::new(values);
-        let mut settings =
-            Self { current: Arc::clone(&values), lasting: Arc::clone(&values), initial: values };
-        for (name, value) in startup {
-            settings.set(name, Some(value), false)?;
+        if is_superuser {
+            values.put("is_superuser", "on")?;
         }
-        settings.commit();
-        settings.initial = Arc::clone(&settings.current);
-        Ok(settings)
+        let values = Arc::new(values);
+        Ok(Self {
+            current: Arc::clone(&values),
+            lasting: Arc::clone(&values),
+            initial: values,
+            commit_actions: None,
+        })
+    }
+
+    /// Makes the present values those that `reset` restores.
+    pub(crate) fn into_initial(mut self) -> Self {
+        self.commit();
+        Self { initial: Arc::clone(&self.current), ..self }
     }
 
     pub(crate) fn values(&self) -> &Arc<Values> {
@@ -104,8 +115,11 @@ impl Settings {
             return self.put(&name, value.unwrap_or_default(), is_local);
         };
         let reset_value = initial.get(definition);
-        let value =
-            definition.kind.parse(definition.name, value.unwrap_or(reset_value), reset_value)?;
+        let value = value.unwrap_or(reset_value);
+        let value = match definition.kind {
+            Kind::User => self.assumed_user(definition, value)?,
+            kind => kind.parse(definition.name, value, reset_value)?,
+        };
         // A new default applies only to later transactions.
         if let Some(mode) = definition.name.strip_prefix("default_").and_then(Definition::named) {
             let unchanged = self.current.get(mode).to_owned();
@@ -114,7 +128,42 @@ impl Settings {
         self.put(definition.name, &value, is_local || definition.is_transaction_mode())
     }
 
-    fn put(&mut self, name: &str, value: &str, is_local: bool) -> Result<()> {
+    /// A connection keeps the permissions of the user who has signed in.
+    fn assumed_user(&self, definition: &Definition, name: &str) -> Result<String> {
+        let own = self.initial.changed.get("session_authorization");
+        if own.is_some_and(|own| own == name) || (definition.name == "role" && name == "none") {
+            return Ok(name.to_owned());
+        }
+        Err(Error::unsupported(format_args!("assuming the role \"{name}\"")).with_hint(
+            "Connect as that user. A member has the permissions of its groups without this.",
+        ))
+    }
+
+    /// Returns the name and the value in the form in which they can be stored for a role.
+    pub(crate) fn check(&self, name: &str, value: &str) -> Result<(String, String)> {
+        if Definition::named(name).is_some_and(|it| matches!(it.kind, Kind::User)) {
+            return Err(Error::unsupported(format_args!("storing \"{name}\" for a role")));
+        }
+        self.clone().set(name, Some(value), false)?;
+        let known = Definition::named(name).map(|definition| definition.name.to_owned());
+        Ok((known.unwrap_or_else(|| name.to_ascii_lowercase()), value.to_owned()))
+    }
+
+    pub(crate) fn commit_actions(&self) -> &[(String, OnCommit)] {
+        self.commit_actions.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the table's previous action.
+    pub(crate) fn on_commit(&mut self, table: &str, action: OnCommit) -> OnCommit {
+        let actions = Arc::make_mut(self.commit_actions.get_or_insert_default());
+        let known = actions.iter().position(|(name, _)| name == table);
+        let previous = known.map(|position| actions.remove(position).1);
+        actions.extend((action != OnCommit::PreserveRows).then(|| (table.to_owned(), action)));
+        previous.unwrap_or_default()
+    }
+
+    /// Stores a value that is in canonical form, even that of a read-only setting.
+    pub(crate) fn put(&mut self, name: &str, value: &str, is_local: bool) -> Result<()> {
         Arc::make_mut(&mut self.current).put(name, value)?;
         if !is_local {
             Arc::make_mut(&mut self.lasting).put(name, value)?;
@@ -125,7 +174,9 @@ impl Settings {
     /// Resets everything except the modes of the current transaction.
     pub(crate) fn reset_all(&mut self) -> Result<()> {
         for name in Arc::clone(&self.current).changed.keys() {
-            if !Definition::named(name).is_some_and(Definition::is_transaction_mode) {
+            let is_kept =
+                |it: &Definition| it.is_transaction_mode() || matches!(it.kind, Kind::ReadOnly(_));
+            if !Definition::named(name).is_some_and(is_kept) {
                 self.set(name, None, false)?;
             }
         }
@@ -207,6 +258,8 @@ impl Values {
             "extra_float_digits" => {
                 self.extra_float_digits = value.parse().map_err(Error::internal)?
             }
+            "IntervalStyle" if value == "iso_8601" => self.interval_style = IntervalStyle::Iso8601,
+            "IntervalStyle" => self.interval_style = IntervalStyle::Postgres,
             "search_path" => self.search_path = Some(value.into()),
             "statement_timeout" => self.statement_timeout = duration,
             "lock_timeout" => self.write.lock_timeout = duration,

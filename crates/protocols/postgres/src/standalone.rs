@@ -5,6 +5,7 @@ mod steps;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use breccia_postgres_dialect::UNTYPED_LIST;
 use breccia_postgres_dialect::statement::Command;
@@ -14,6 +15,8 @@ use breccia_postgres_values::{
     Context, Error, Field, Result, SqlState, Timestamp, Type, Value, meter, write_json,
 };
 use breccia_resources::memory::Account;
+use breccia_types::Right;
+use breccia_types::sql_name::DEFAULT_DATABASE;
 use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +34,7 @@ use crate::plans::PlanCache;
 use crate::prepared::Prepared;
 use crate::session::SessionView;
 use crate::settings::Settings;
-use crate::startup::Client;
+use crate::startup::{Client, Interface};
 use crate::workers::Workers;
 
 /// Runs statements with the default settings.
@@ -110,8 +113,8 @@ impl Standalone {
             } = call;
             let cancel = CancellationToken::new();
             let options = QueryOptions::default();
-            let mut execution =
-                self.execution(database, account, options, &cancel, &notify).await?;
+            let session = session(database, &account, Interface::Write)?;
+            let mut execution = self.execution(session, account, options, &cancel, &notify).await?;
             if is_non_atomic {
                 execution.session.settings.get_mut().set(
                     "breccia.non_atomic",
@@ -140,18 +143,18 @@ impl Standalone {
 
     async fn execution<'a>(
         &'a self,
-        database: Arc<dyn Database>,
+        session: SessionView,
         account: Account,
         options: QueryOptions,
         cancel: &'a CancellationToken,
         notify: &'a (dyn Fn(Error) + Sync),
     ) -> Result<Execution<'a>> {
         let now = Timestamp::now();
-        let catalog = database.catalog(options).await?;
+        let catalog = session.client.database.catalog(options).await?;
         Ok(Execution {
             catalog,
             context: Context { transaction_time: now, statement_time: now, ..Context::default() },
-            session: session(database, &account)?,
+            session,
             workers: &self.workers,
             account,
             is_buffered: false,
@@ -208,23 +211,29 @@ async fn supervise(
     stop(running, cancel, &cause).await
 }
 
-fn session(database: Arc<dyn Database>, account: &Account) -> Result<SessionView> {
-    let settings = Settings::new(database.user(), &[])?;
+fn session(
+    database: Arc<dyn Database>,
+    account: &Account,
+    interface: Interface,
+) -> Result<SessionView> {
+    let settings = Settings::new(database.user(), database.has(Right::Admin))?;
     let pool_bytes = account.pool().usage().capacity_bytes;
     let client = Client {
         database,
-        database_name: "breccia",
+        database_name: DEFAULT_DATABASE.into(),
         key: CancelKey { process_id: 0, secret: 0 },
         initial_settings: settings.clone(),
         catalog_bytes_max: pool_bytes.clamp(CATALOG_BYTES_MIN, CATALOG_BYTES_MAX),
-        is_connection: false,
+        interface,
+        has_defined: AtomicBool::default(),
+        drawn: Mutex::default(),
     };
     Ok(SessionView {
         client: Arc::new(client),
         settings: Mutex::new(settings),
         statements: Arc::default(),
         cursors: Vec::new(),
-        connections: Arc::default(),
+        seen: Arc::default(),
         waiter: None,
     })
 }

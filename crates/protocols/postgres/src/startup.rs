@@ -1,10 +1,16 @@
 //! The start of a connection: encryption, the protocol's version, sign-in and initial settings.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use breccia_postgres_dialect::Catalog;
 use breccia_postgres_values::{Error, Result, SqlState, text};
+use breccia_types::Right;
+use breccia_types::sql_name::DEFAULT_DATABASE;
 use bytes::{Buf, BufMut, BytesMut};
+use parking_lot::Mutex;
 use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion};
 
 use crate::backend::{Database, Login};
@@ -13,26 +19,42 @@ use crate::front::Shared;
 use crate::interrupts::Activity;
 use crate::limits::{CATALOG_BYTES_MAX, CATALOG_BYTES_MIN, STARTUP_TIMEOUT};
 use crate::request::{Phase, take_string, violation};
+use crate::scram;
+use crate::sequences::Drawn;
 use crate::settings::Settings;
 use crate::socket::Socket;
+use crate::statistics::Statistics;
 
 const PROTOCOL_3_0: i32 = 3 << 16;
 const CANCEL_REQUEST: i32 = (1234 << 16) | 5678;
 const TLS_REQUEST: i32 = (1234 << 16) | 5679;
 const GSS_REQUEST: i32 = (1234 << 16) | 5680;
 
-/// The names of the only database. Many tools connect to `postgres` by default.
-const DATABASE_NAMES: [&str; 2] = ["breccia", "postgres"];
+/// Another name of the default database, to which many tools connect unless told otherwise.
+const MAINTENANCE_DATABASE: &str = "postgres";
 
 /// A client that has signed in.
 pub(crate) struct Client {
     pub(crate) database: Arc<dyn Database>,
-    pub(crate) database_name: &'static str,
+    /// The name by which the client has opened the database.
+    pub(crate) database_name: Cow<'static, str>,
     pub(crate) key: CancelKey,
     pub(crate) initial_settings: Settings,
     pub(crate) catalog_bytes_max: usize,
-    /// Not set for an API call, whose queries must have no effects.
-    pub(crate) is_connection: bool,
+    pub(crate) interface: Interface,
+    /// Whether the client has run a definition, and so may have temporary tables.
+    pub(crate) has_defined: AtomicBool,
+    pub(crate) drawn: Mutex<Drawn>,
+}
+
+/// The way in which a client's statements arrive.
+pub(crate) enum Interface {
+    /// A connection, whose statements are counted here.
+    Connection(Arc<Statistics>),
+    /// An API call that may write.
+    Write,
+    /// An API call whose query must have no effects.
+    Query,
 }
 
 /// The content of a startup message.
@@ -68,23 +90,68 @@ pub(crate) async fn admit(
     let Some(database) = sign_in(shared, socket, login).await? else { return Ok(None) };
     socket.responses.push(&Authentication::Ok)?;
     let name = if startup.database.is_empty() { &startup.user } else { &startup.database };
-    let Some(database_name) = DATABASE_NAMES.into_iter().find(|known| known == name) else {
-        return Err(Error::new(
-            SqlState::INVALID_CATALOG_NAME,
-            format!("database \"{name}\" does not exist"),
-        )
-        .with_hint("Connect to the database \"breccia\"."));
-    };
-    let initial_settings = Settings::new(database.user(), &startup.settings)?;
+    let initial_settings = initial_settings(shared, socket, &*database, &startup.settings)?;
+    if name != DEFAULT_DATABASE && name != MAINTENANCE_DATABASE {
+        let catalog = socket.wait(database.catalog(initial_settings.values().query)).await?;
+        if !catalog.has_database(name) {
+            let message = format!("database \"{name}\" does not exist");
+            return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message)
+                .with_hint("Connect to the database \"breccia\"."));
+        }
+    }
+
     let pool_bytes = socket.account().pool().usage().capacity_bytes;
     Ok(Some(Client {
         database,
-        database_name,
+        database_name: name.clone().into(),
         key: socket.interrupts.cancels.key(),
         initial_settings,
         catalog_bytes_max: pool_bytes.clamp(CATALOG_BYTES_MIN, CATALOG_BYTES_MAX),
-        is_connection: true,
+        interface: Interface::Connection(Arc::clone(&shared.statistics)),
+        has_defined: AtomicBool::default(),
+        drawn: Mutex::default(),
     }))
+}
+
+/// As in PostgreSQL, an invalid setting of the role causes only a warning, and the client's own
+/// settings take precedence.
+fn initial_settings(
+    shared: &Shared,
+    socket: &mut Socket,
+    database: &dyn Database,
+    requested: &[(String, String)],
+) -> Result<Settings> {
+    let mut settings = Settings::new(database.user(), database.has(Right::Admin))?;
+    if let Some(count) = shared.backend.connections_max() {
+        settings.put("max_connections", &count.to_string(), false)?;
+    }
+    for (name, value) in database.role_settings() {
+        if let Err(error) = settings.set(&name, Some(&value), false) {
+            socket.responses.warning(&error)?;
+        }
+    }
+    for (name, value) in requested {
+        settings.set(name, Some(value), false)?;
+    }
+    Ok(settings.into_initial())
+}
+
+impl Client {
+    /// Returns the name of the database as tables store it.
+    pub(crate) fn stored_database(&self) -> &str {
+        if self.database_name == MAINTENANCE_DATABASE {
+            DEFAULT_DATABASE
+        } else {
+            &self.database_name
+        }
+    }
+
+    /// Returns the connection's temporary schema, if that contains anything.
+    pub(crate) fn used_temporary_schema(&self, catalog: &Catalog) -> Option<&str> {
+        let schema =
+            self.has_defined.load(Ordering::Relaxed).then(|| self.database.temporary_schema())?;
+        schema.filter(|schema| catalog.has_relations_in(self.stored_database(), schema))
+    }
 }
 
 async fn negotiate(shared: &Shared, socket: &mut Socket) -> Result<Option<Startup>> {
@@ -142,6 +209,9 @@ async fn sign_in(
 ) -> Result<Option<Arc<dyn Database>>> {
     if let Some(database) = socket.wait(shared.backend.sign_in(login)).await? {
         return Ok(Some(database));
+    }
+    if let Some(derivation) = shared.backend.derivation(login.user) {
+        return scram::sign_in(&*shared.backend, socket, login, derivation).await;
     }
     socket.responses.push(&Authentication::CleartextPassword)?;
     let Some(frame) = socket.receive(Phase::Password).await? else { return Ok(None) };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_postgres_values::{Result, Timestamp, Type};
+use breccia_postgres_values::{Error, Result, Timestamp, Type};
 pub use breccia_types::Right;
 use breccia_types::User;
 use breccia_types::connection::{Connections, Signal};
@@ -106,6 +106,83 @@ pub trait Session: Send + Sync {
         Ok(false)
     }
 
+    /// Returns the next value of a sequence. If `may_skip` is set, a statement that needs very many
+    /// values takes some in advance, and skips those that it does not use.
+    ///
+    /// # Errors
+    /// The transaction is read-only, the user may not write the table, or no value is left.
+    fn next_value(&self, _counter: Counter<'_>, _may_skip: bool) -> Result<i64> {
+        Err(Error::unsupported("nextval in this position"))
+    }
+
+    /// Takes the values for the statement's next `count` calls of [`Session::next_value`] at once.
+    ///
+    /// # Errors
+    /// As [`Session::next_value`].
+    fn reserve_values(&self, _counter: Counter<'_>, _count: usize) -> Result<()> {
+        Ok(())
+    }
+
+    /// Makes a sequence continue after this state. No rollback undoes that.
+    ///
+    /// # Errors
+    /// The transaction is read-only, or the user may not manage the table.
+    fn set_sequence(&self, _counter: Counter<'_>, _state: SequenceState) -> Result<()> {
+        Err(Error::unsupported("setval in this position"))
+    }
+
+    /// Returns the state of a sequence.
+    ///
+    /// # Errors
+    /// The user may neither read nor write the table, or the meta shard does not respond.
+    fn sequence_state(&self, _counter: Counter<'_>) -> Result<SequenceState> {
+        Err(Error::unsupported("reading a sequence in this position"))
+    }
+
+    /// Remembers the last value that a write has drawn for an identity column.
+    fn note_drawn(&self, _counter: Counter<'_>, _value: i64) {}
+
+    /// Returns the value that the connection has last drawn from a sequence, or else from any.
+    fn drawn(&self, _counter: Option<Counter<'_>>) -> Option<i64> {
+        None
+    }
+
+    /// Sets what each commit does to the temporary table with this stored name, and returns the
+    /// previous action. A rollback or the statement's failure undoes the call.
+    fn on_commit(&self, _table: &str, _action: OnCommit) -> OnCommit {
+        OnCommit::PreserveRows
+    }
+
+    /// Returns the canonical name and value with which a setting can be stored for a role.
+    ///
+    /// # Errors
+    /// As [`Session::set_setting`].
+    fn check_setting(&self, name: &str, value: &str) -> Result<(String, String)> {
+        Ok((name.to_owned(), value.to_owned()))
+    }
+
+    /// Waits a few seconds until no other connection uses a database. With `terminates`, it first
+    /// closes them.
+    ///
+    /// # Errors
+    /// 55006 if a connection remains, or the user may not close one.
+    fn vacate(&self, _database: &str, _terminates: bool) -> Result<()> {
+        Ok(())
+    }
+
+    /// Returns the rows of `pg_stat_statements` that the user may see.
+    fn statement_statistics(&self) -> Vec<StatementEntry> {
+        Vec::new()
+    }
+
+    /// Empties `pg_stat_statements`.
+    ///
+    /// # Errors
+    /// The user lacks the permission `operate`.
+    fn reset_statement_statistics(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Returns the named prepared statements.
     fn prepared_statements(&self) -> Vec<PreparedEntry> {
         Vec::new()
@@ -126,6 +203,61 @@ pub struct TableSize {
     pub table_bytes: u64,
     /// The size of all indexes.
     pub index_bytes: u64,
+}
+
+/// Names a sequence by the identity column that holds it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Counter<'a> {
+    /// The stored name of the table.
+    pub table: &'a str,
+    /// The name of the column.
+    pub column: &'a str,
+}
+
+/// The position of a sequence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SequenceState {
+    /// The value that was drawn last, or else the next one.
+    pub last_value: i64,
+    /// Whether that value has been drawn.
+    pub is_called: bool,
+}
+
+/// What each commit does to a temporary table.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum OnCommit {
+    /// Nothing.
+    #[default]
+    PreserveRows,
+    /// It deletes all rows.
+    DeleteRows,
+    /// It drops the table.
+    Drop,
+}
+
+/// A row of `pg_stat_statements`. Times are in milliseconds.
+#[derive(Debug, Clone, Default)]
+pub struct StatementEntry {
+    /// The name of the user who has run the statement.
+    pub user: String,
+    /// The stored name of the database.
+    pub database: String,
+    /// A hash of the text, and the text without its values, if the user may see them.
+    pub query: Option<(i64, String)>,
+    /// The number of executions that have succeeded.
+    pub calls: i64,
+    /// The number of rows that they have returned or changed.
+    pub rows: i64,
+    /// The sum of their times.
+    pub total_millis: f64,
+    /// The sum of the squares of their times.
+    pub squared_millis: f64,
+    /// The shortest time.
+    pub min_millis: f64,
+    /// The longest time.
+    pub max_millis: f64,
+    /// The time of the first execution.
+    pub since: Timestamp,
 }
 
 /// A row of `pg_settings`.

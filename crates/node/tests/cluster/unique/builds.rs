@@ -6,7 +6,7 @@ use breccia_node::passes::{BulkEdit, PassEnd, PassId, PassRange};
 use breccia_node::typed::RestoredSchema;
 use breccia_node::{Node, PublishOptions, Severity, TableStep};
 use breccia_ring::slot_of;
-use breccia_schema::{Alteration, Modifier, Type, Value};
+use breccia_schema::{Alteration, ColumnId, IndexForm, Modifier, Type, Value};
 use breccia_shard::kv;
 use breccia_shard::unique::{ENTRIES, EntryId};
 use breccia_testkit::phases::{Phased, blocked, keys_apart};
@@ -22,7 +22,11 @@ use crate::passes::{ended, running};
 use crate::support::key;
 
 fn add() -> Alteration {
-    Alteration::AddUnique { name: "u".into(), columns: vec!["n".into()], is_constraint: true }
+    Alteration::AddUnique {
+        name: "u".into(),
+        form: IndexForm::plain(&[ColumnId(1)]),
+        is_constraint: true,
+    }
 }
 
 async fn start(node: &Node, table: &Table, alteration: Alteration) -> PassId {
@@ -91,7 +95,7 @@ async fn a_second_constraint_finds_duplicates_and_replaces_lost_entries() {
     put(&node, &table, 9, 0).await.expect("creates a duplicate");
     let second = || Alteration::AddUnique {
         name: "v".into(),
-        columns: vec!["n".into()],
+        form: IndexForm::plain(&[ColumnId(1)]),
         is_constraint: true,
     };
     assert_finds_duplicate(&node, start(&node, &table, second()).await).await;

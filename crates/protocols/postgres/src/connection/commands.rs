@@ -1,6 +1,7 @@
 //! Runs the statements that are not plain queries.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use breccia_postgres_dialect::statement::{Assignment, Command, CopyOptions};
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
@@ -73,6 +74,11 @@ impl Connection<'_> {
             }
             Command::Reset(None) => self.settings.reset_all().map(|()| "RESET")?,
             Command::DiscardAll => self.discard_all().await.map(|()| "DISCARD ALL")?,
+            Command::DiscardTemporary => self.discard_temporary().await.map(|()| "DISCARD TEMP")?,
+            Command::DiscardSequences => {
+                self.discard_sequences();
+                "DISCARD SEQUENCES"
+            }
             Command::NoOp(tag) => tag,
         };
         Ok(Started::Complete(tag.to_owned()))
@@ -186,6 +192,10 @@ impl Connection<'_> {
                 "DISCARD ALL cannot run inside a transaction block",
             ));
         }
+        if self.client.has_defined.load(Ordering::Relaxed) {
+            self.discard_temporary().await?;
+        }
+        self.discard_sequences();
         self.unlock_all().await?;
         self.portals.clear();
         self.deallocate_all();

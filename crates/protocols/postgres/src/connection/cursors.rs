@@ -65,7 +65,7 @@ impl Connection<'_> {
         let message = format!(
             "cannot {} \"{}\" because it is being used by active queries in this session",
             syntax.tag(),
-            table.name
+            table.sql_name().name
         );
         Err(Error::new(SqlState::OBJECT_IN_USE, message))
     }

@@ -20,6 +20,9 @@ use crate::request::{Bind, Frame, Parse, Request, Target, violation};
 use crate::response::Formats;
 use crate::transaction::{Block, Transaction};
 
+/// All built-in types have lower OIDs.
+const FIRST_USER_OID: u32 = 16_384;
+
 /// Converts a parameter of a type, which is binary or text.
 type Decode<'a> = dyn Fn(&[u8], Type, bool) -> Result<Value> + 'a;
 
@@ -76,7 +79,7 @@ impl Connection<'_> {
         let mut parsed = self.parse(&script, None).await?;
         if parsed.is_over() {
             self.commit_implicit().await?;
-            return self.conclude(Outcome::Empty);
+            return self.conclude(Outcome::Empty, &Prepared::empty(&script, 0));
         }
         for index in 0.. {
             if let Some(rest) = parsed.rest.filter(|_| parsed.statements.len() == 0) {
@@ -105,12 +108,12 @@ impl Connection<'_> {
 
     async fn run_statement(&mut self, prepared: Arc<Prepared>, is_last: bool) -> Result<()> {
         self.transaction().is_at_last_statement = is_last;
-        let outcome = self.run_simple(prepared).await?;
+        let outcome = self.run_simple(Arc::clone(&prepared)).await?;
         // The last statement must not be reported as complete before its commit.
         if is_last {
             self.commit_implicit().await?;
         }
-        self.conclude(outcome)
+        self.conclude(outcome, &prepared)
     }
 
     async fn run_simple(&mut self, prepared: Arc<Prepared>) -> Result<Outcome> {
@@ -140,8 +143,10 @@ impl Connection<'_> {
             self.remove_statement("");
         }
         let script = self.script(message.text).await?;
-        let types: Result<Vec<_>> =
-            message.type_oids.into_iter().map(parameters::declared_type).collect();
+        let names_enum = message.type_oids.iter().any(|oid| *oid >= FIRST_USER_OID);
+        let catalog = if names_enum { Some(self.catalog().await?) } else { None };
+        let declared = |oid| parameters::declared_type(oid, catalog.as_deref());
+        let types: Result<Vec<_>> = message.type_oids.into_iter().map(declared).collect();
         let shared = match &types {
             Ok(types) => self.prepare_shared(&script, types).await?,
             Err(_) => None,
@@ -283,12 +288,13 @@ impl Connection<'_> {
         if is_copy && outcome.is_ok() {
             outcome = Box::pin(self.commit_before_sync()).await.and(outcome);
         }
+        let prepared = Arc::clone(&portal.prepared);
         // A portal that has ended its transaction ends with it.
         if self.transaction.is_some() {
             self.portals.entry(name).or_insert(portal);
             self.enter_implicit_block();
         }
-        self.conclude(outcome?)
+        self.conclude(outcome?, &prepared)
     }
 
     /// Commits if a Sync follows. Some drivers take the end of a `copy` for that of its commit.
@@ -299,8 +305,12 @@ impl Connection<'_> {
         if self.socket.is_sync_next() { self.commit_implicit().await } else { Ok(()) }
     }
 
-    fn conclude(&mut self, outcome: Outcome) -> Result<()> {
+    fn conclude(&mut self, outcome: Outcome, prepared: &Prepared) -> Result<()> {
         self.apply_settings();
+        if let (Outcome::Complete(tag), Some(since)) = (&outcome, self.busy_since) {
+            let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
+            self.shared.statistics.record(&self.client, prepared, rows, since.elapsed());
+        }
         self.record_statement(None);
         match outcome {
             Outcome::Complete(tag) => self.socket.responses.push(&CommandComplete::new(tag)),

@@ -17,6 +17,7 @@ use crate::plans::{Key, Miss};
 use crate::prepared::{
     NamedStatement, Namespace, Plan, Prepared, Script, WritePlan, as_prepared, check_columns,
 };
+use crate::statistics;
 
 /// Some statements of a script.
 pub(super) struct Parsed {
@@ -49,6 +50,7 @@ impl Connection<'_> {
     ) -> Result<Option<Arc<Prepared>>> {
         let shape = Shape::scan(&script.text).filter(|_| self.check_not_failed(None).is_ok());
         let Some(mut shape) = shape else { return Ok(None) };
+        script.fingerprint.get_or_init(|| statistics::hash(&shape.outline));
         let catalog = self.catalog().await?;
         let key = Key::new(&mut shape, declared, &catalog, &self.client, &self.settings);
         let mut plan = self.shared.plans.get(&key, &shape);
@@ -116,9 +118,7 @@ impl Connection<'_> {
                 self.analyze(&mut prepared, statement, types).await?;
             }
             // Only a placeholder makes it necessary to resolve names before the execution.
-            Some(Command::Define(syntax))
-                if syntax.returned_value().is_none() && script.may_have_placeholders =>
-            {
+            Some(Command::Define(syntax)) if script.may_have_placeholders => {
                 let syntax = Arc::clone(syntax);
                 prepared.parameter_types = self
                     .compute(false, move |scope, _| ddl::parameters(&syntax, &declared, scope))
@@ -217,10 +217,14 @@ impl Connection<'_> {
         let statement = parsed.statements.nth(index);
         let statement =
             statement.ok_or_else(|| Error::internal("the script lacks the statement"))?;
-        let types = prepared.inner_types()?.iter().copied().map(Some).collect();
+        let types = prepared.present_types(&*self.catalog().await?)?;
         let mut current =
             Prepared { literals: Arc::default(), shared_bytes: 0, ..prepared.clone() };
         self.analyze(&mut current, statement, types).await?;
+        current.parameter_types = match &prepared.command {
+            Some(Command::Prepare { .. }) => current.parameter_types,
+            _ => current.inner_types()?.to_vec(),
+        };
         if prepared.command.is_none() {
             check_columns(
                 &prepared.columns().unwrap_or_default(),

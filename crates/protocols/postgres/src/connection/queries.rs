@@ -136,7 +136,7 @@ impl<'s> Connection<'s> {
             settings: Mutex::new(self.settings.clone()),
             statements: Arc::clone(&self.statements),
             cursors: self.portals.values().filter_map(|portal| portal.cursor.clone()).collect(),
-            connections: Arc::default(),
+            seen: Arc::default(),
             waiter: None,
         }
     }

@@ -21,7 +21,7 @@ impl Connection<'_> {
             process_id: self.client.key.process_id,
             user: self.client.database.user().to_owned(),
             is_authenticated: self.client.database.is_authenticated(),
-            database: self.client.database_name.to_owned(),
+            database: self.client.database_name.to_string(),
             application: String::new(),
             client,
             started_at: now,

@@ -227,9 +227,14 @@ impl Connection<'_> {
 
     async fn commit(&mut self) -> Result<()> {
         let transaction = self.transaction();
-        if transaction.is_buffered {
+        if transaction.is_buffered || transaction.committed_writes > 0 {
             // An error now ends the transaction, instead of leaving a failed block.
             transaction.block = Block::Implicit;
+            if !self.settings.commit_actions().is_empty() {
+                Box::pin(self.run_commit_actions()).await?;
+            }
+        }
+        if self.transaction().is_buffered {
             Box::pin(self.commit_buffer()).await?;
         }
         self.finish();

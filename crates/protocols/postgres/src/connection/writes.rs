@@ -44,7 +44,7 @@ struct CopyFeed {
 }
 
 /// The work that may change rows or tables.
-enum Job<'a> {
+pub(super) enum Job<'a> {
     Statement { prepared: &'a Prepared, parameters: &'a Arc<[Value]> },
     Commit,
 }
@@ -93,7 +93,7 @@ impl Connection<'_> {
     }
 
     /// Runs a job to its end. An interruption only asks it to stop, so the result is truthful.
-    async fn run_job(
+    pub(super) async fn run_job(
         &mut self,
         job: Job<'_>,
         target: Option<Arc<CopyTarget>>,
@@ -158,7 +158,9 @@ impl Connection<'_> {
             (_, Some(write)) => write.analyzed.verb(),
             _ => "COPY FROM",
         };
-        if !matches!(&prepared.command, Some(Command::Define(syntax)) if syntax.is_lock()) {
+        let is_lock =
+            matches!(&prepared.command, Some(Command::Define(syntax)) if syntax.is_lock());
+        if !is_lock && prepared.write.as_ref().is_none_or(|write| write.analyzed.changes_rows()) {
             self.check_writable(verb)?;
         }
         if let Some(Command::Define(syntax)) = &prepared.command
@@ -169,6 +171,10 @@ impl Connection<'_> {
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         if let Some(Command::Define(syntax)) = &prepared.command {
+            if syntax.needs_own_transaction() && self.transaction().block != Block::Single {
+                let message = format!("{verb} cannot run inside a transaction block");
+                return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            }
             self.check_not_in_use(syntax)?;
         }
         let isolation = self.fix_isolation()?;

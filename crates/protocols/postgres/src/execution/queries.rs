@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use breccia_postgres_dialect::effects::Projection;
 use breccia_postgres_dialect::explain::{Executor, Explanation, Node};
 use breccia_postgres_dialect::reading::{Read, Reader};
 use breccia_postgres_dialect::{local, translate};
 use breccia_postgres_values::{Error, Result, Value};
 use breccia_resources::memory::charge_reads_to;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, stream};
 
 use super::Execution;
 use crate::backend::{QueryEvent, QueryMode, QueryOptions, Results};
-use crate::memory::row_bytes;
+use crate::memory::{grow, row_bytes};
 use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Plan};
 
 /// A query that has been started.
@@ -25,6 +26,47 @@ pub(crate) enum Started {
 
 impl Execution<'_> {
     pub(crate) async fn query(
+        &self,
+        plan: &Arc<Plan>,
+        parameters: &Arc<[Value]>,
+        options: QueryOptions,
+    ) -> Result<Started> {
+        if let Some((source, projection)) = &plan.split {
+            return Box::pin(self.project(source, projection, parameters, options)).await;
+        }
+        self.start(plan, parameters, options).await
+    }
+
+    /// Reads all rows of the source before the first call, so that a failed read has no effect.
+    async fn project(
+        &self,
+        source: &Arc<Plan>,
+        projection: &Arc<Projection>,
+        parameters: &Arc<[Value]>,
+        options: QueryOptions,
+    ) -> Result<Started> {
+        // A value that is computed from some of the rows could move a sequence back.
+        let options = QueryOptions { skips_unfit_rows: false, allows_partial: false, ..options };
+        let (mut events, reads) = match self.start(source, parameters, options).await? {
+            Started::Complete { rows, reads } => {
+                (stream::iter([Ok(QueryEvent::Rows(rows))]).boxed(), reads)
+            }
+            Started::Streamed(events) => (events, Vec::new()),
+        };
+        let memory = Arc::new(self.account.reservation());
+        let mut rows = Vec::new();
+        while let Some(event) = charge_reads_to(Arc::clone(&memory), events.try_next()).await? {
+            if let QueryEvent::Rows(batch) = event {
+                grow(&memory, batch.iter().map(|row| row_bytes(row)).sum()).await?;
+                rows.extend(batch);
+            }
+        }
+        let (projection, parameters) = (Arc::clone(projection), Arc::clone(parameters));
+        let projecting = self.on_worker(move |scope, _| projection.apply(rows, &parameters, scope));
+        Ok(Started::Complete { rows: projecting.await?, reads })
+    }
+
+    async fn start(
         &self,
         plan: &Arc<Plan>,
         parameters: &Arc<[Value]>,
@@ -62,6 +104,7 @@ impl Execution<'_> {
         analyzes: bool,
     ) -> Result<Explanation> {
         let began = Instant::now();
+        let plan = plan.split.as_ref().map_or(plan, |(source, _)| source);
         if analyzes && plan.analyzed.locking().is_some() {
             self.database().locked_rows(&plan.analyzed, self.request(parameters)).await?;
         }

@@ -25,7 +25,11 @@ pub(super) enum Kind {
         max: i32,
         units: Units,
     },
+    /// A number that is not negative.
+    Real,
     Choice(&'static [&'static str]),
+    /// The name of the connection's own user.
+    User,
     Text,
     /// Printable ASCII of at most the length of a name.
     Label,
@@ -34,6 +38,8 @@ pub(super) enum Kind {
     DateStyle,
     /// PostgreSQL has other values of this kind, but only the initial one is supported.
     Fixed(&'static Kind),
+    /// PostgreSQL has the values of the kind, but only those of the list are supported.
+    Subset(&'static Kind, &'static [&'static str]),
     /// PostgreSQL does not let a connection change the setting either.
     ReadOnly(&'static Kind),
 }
@@ -52,7 +58,20 @@ impl Kind {
                 .filter(|number| (min..=max).contains(number))
                 .map(|number| number.to_string()),
             Self::Choice(choices) => choices.contains(&lower.as_str()).then_some(lower),
-            Self::Text => Some(value.to_owned()),
+            Self::Real => {
+                let number = value.trim().parse::<f64>().ok();
+                number.filter(|it| it.is_finite() && *it >= 0.0).map(|it| it.to_string())
+            }
+            Self::Subset(kind, supported) => {
+                let parsed = kind.parse(name, value, initial)?;
+                if !supported.contains(&parsed.as_str()) {
+                    return Err(
+                        unsupported().with_hint(format!("Use \"{}\".", supported.join("\" or \"")))
+                    );
+                }
+                Some(parsed)
+            }
+            Self::Text | Self::User => Some(value.to_owned()),
             Self::Label => Some(label(value)),
             Self::Zone => Some(Zone::from_setting(value)?.name().to_owned()),
             Self::Encoding => {
@@ -115,8 +134,14 @@ impl Kind {
             Self::Bool => "bool",
             Self::Integer { .. } => "integer",
             Self::Choice(_) => "enum",
-            Self::Text | Self::Label | Self::Zone | Self::Encoding | Self::DateStyle => "string",
-            Self::Fixed(kind) | Self::ReadOnly(kind) => kind.type_name(),
+            Self::Real => "real",
+            Self::Text
+            | Self::User
+            | Self::Label
+            | Self::Zone
+            | Self::Encoding
+            | Self::DateStyle => "string",
+            Self::Fixed(kind) | Self::Subset(kind, _) | Self::ReadOnly(kind) => kind.type_name(),
         }
     }
 }

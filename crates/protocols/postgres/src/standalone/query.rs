@@ -16,11 +16,12 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio_util::sync::CancellationToken;
 
 use super::steps::{Bound, check_count, decode, script};
-use super::{Argument, Standalone, distinguish_names};
+use super::{Argument, Standalone, distinguish_names, session};
 use crate::backend::{Database, QueryEvent, QueryOptions};
 use crate::execution::{Execution, Started};
 use crate::memory::row_bytes;
 use crate::prepared::{Plan, Prepared, Script};
+use crate::startup::Interface;
 
 /// The size of the batches into which a complete result is divided.
 const BATCH_BYTES: usize = 1 << 20;
@@ -69,7 +70,8 @@ impl Standalone {
         Box::pin(async move {
             let QueryCall { database, account, text, arguments, options, fixes_scales } = call;
             let cancel = CancellationToken::new();
-            let execution = self.execution(database, account, options, &cancel, &drop).await?;
+            let session = session(database, &account, Interface::Query)?;
+            let execution = self.execution(session, account, options, &cancel, &drop).await?;
             let count = arguments.len();
             let Bound { prepared, parameters } = self.bind(&execution, text, arguments).await?;
             let plan = prepared.plan()?;

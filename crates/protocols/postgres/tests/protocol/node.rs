@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use breccia_postgres::{
-    Backend, CancelKey, CatalogFuture, Change, Database, Login, QueryEvent, QueryMode,
+    Backend, CancelKey, CatalogFuture, Change, Database, Login, Objects, QueryEvent, QueryMode,
     QueryOptions, Results, StatementRecord, Stream, WriteRequest,
 };
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
@@ -69,7 +69,8 @@ pub(crate) fn catalog(ty: Type) -> Arc<Catalog> {
 /// Returns the tables after `alter table stock add unique (n)`.
 pub(crate) fn catalog_with_unique() -> Arc<Catalog> {
     let columns = vec![ColumnId(2)];
-    let unique = Unique { id: 1, name: "stock_n_key".into(), columns, is_constraint: true };
+    let unique =
+        Unique { id: 1, name: "stock_n_key".into(), columns, is_constraint: true, form: None };
     catalog_with(Type::INT8, vec![unique])
 }
 
@@ -138,6 +139,8 @@ impl Backend for MockNode {
         Box::pin(async move { self.state().forwarded.push(key) })
     }
 }
+
+impl Objects for MockNode {}
 
 impl Database for MockNode {
     fn connections(&self) -> BoxFuture<'_, Result<Connections>> {

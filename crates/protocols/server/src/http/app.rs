@@ -4,7 +4,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use breccia_node::{Node, NodeStatus};
-use breccia_types::RequestError;
+use breccia_types::sql_name::SqlName;
+use breccia_types::{RequestError, Table};
 use tokio_util::sync::CancellationToken;
 
 use super::admission::Admission;
@@ -58,6 +59,13 @@ impl App {
             node,
             ..AppState::clone(self)
         })
+    }
+
+    /// Returns the tables that the caller may see, except the temporary ones of SQL connections.
+    pub(crate) async fn listed_tables(&self) -> Result<Vec<Arc<Table>>, RequestError> {
+        let mut tables = self.node.tables().await?;
+        tables.retain(|table| SqlName::of(&table.name).temporary_owner().is_none());
+        Ok(tables)
     }
 
     /// Returns the node's status. This queries the storage engine, so it may wait for the disk.

@@ -16,7 +16,7 @@ pub(super) fn describe(node: &Node, table: &Table) -> Option<v1::TableSchema> {
         .checks
         .iter()
         .map(|it| v1::SchemaCheck { name: it.name.clone(), sql: it.sql.clone() });
-    let uniques = schema.uniques.iter().map(|unique| {
+    let uniques = schema.uniques.iter().filter(|unique| unique.is_on_columns()).map(|unique| {
         let columns = unique.columns.iter().filter_map(|id| schema.column_with_id(*id));
         let columns = columns.map(|column| column.name.clone()).collect();
         v1::SchemaUnique { name: unique.name.clone(), columns }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::{Credentials, Identity, LocalConnections, Node};
-use breccia_postgres::{Backend, CancelKey, Database, Front, Login};
+use breccia_postgres::{Backend, CancelKey, Database, Derivation, Front, Login, Proved};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_sql::Sql;
 use breccia_types::connection::{Connection, Signal, names_node};
@@ -14,6 +14,8 @@ use tokio::time::timeout;
 
 use super::catalogs::Catalogs;
 use super::database::NodeDatabase;
+use super::scram;
+use super::temporary::Temporaries;
 
 /// How long a sign-in waits for the list of users.
 const USERS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,12 +25,23 @@ pub(super) struct NodeBackend {
     node: Node,
     sql: Sql,
     catalogs: Arc<Catalogs>,
+    pub(super) temporaries: Arc<Temporaries>,
+    connections_max: usize,
 }
 
 impl NodeBackend {
-    pub(super) fn new(node: Node, sql: Sql) -> Self {
+    pub(super) fn new(node: Node, sql: Sql, connections_max: usize) -> Self {
         let catalogs = Arc::new(Catalogs::new(node.clone()));
-        Self { node, sql, catalogs }
+        let temporaries = Arc::new(Temporaries::new(node.clone()));
+        Self { node, sql, catalogs, temporaries, connections_max }
+    }
+
+    fn database(&self, identity: Identity, login: Login<'_>) -> Arc<dyn Database> {
+        let temporary = self.temporaries.open(identity.user().unwrap_or_default());
+        let node = self.node.asked_by(identity);
+        let mut database = NodeDatabase::new(node, login, &self.sql, Arc::clone(&self.catalogs));
+        database.temporary = Some(temporary);
+        Arc::new(database)
     }
 
     /// A client sends a password only when asked, and fails if it has none. Unless all clients must
@@ -51,12 +64,14 @@ impl NodeBackend {
             secret: secret.to_owned(),
             from: Some(login.peer.ip().to_canonical()),
         };
-        self.node.access().sign_in(credentials).await.map_err(|error| match error {
-            RequestError::Unauthenticated { reason } => {
-                Error::new(SqlState::INVALID_PASSWORD, reason)
-            }
-            error => Error::new(SqlState::CANNOT_CONNECT_NOW, error.to_string()),
-        })
+        self.node.access().sign_in(credentials).await.map_err(rejection)
+    }
+}
+
+fn rejection(error: RequestError) -> Error {
+    match error {
+        RequestError::Unauthenticated { reason } => Error::new(SqlState::INVALID_PASSWORD, reason),
+        error => Error::new(SqlState::CANNOT_CONNECT_NOW, error.to_string()),
     }
 }
 
@@ -77,11 +92,34 @@ impl Backend for NodeBackend {
             } else {
                 Identity::Anonymous
             };
-            let node = self.node.asked_by(identity);
-            let database: Arc<dyn Database> =
-                Arc::new(NodeDatabase::new(node, login, &self.sql, Arc::clone(&self.catalogs)));
-            Ok(Some(database))
+            Ok(Some(self.database(identity, login)))
         })
+    }
+
+    fn derivation(&self, user: &str) -> Option<Derivation> {
+        let access = self.node.access();
+        scram::derivation(user, &access.known_users(), |name| {
+            let verifier = access.scram_verifier(name)?;
+            Some(Derivation { iterations: verifier.iterations.get(), salt: verifier.salt })
+        })
+    }
+
+    fn sign_in_by_proof<'a>(
+        &'a self,
+        login: Login<'a>,
+        exchange: &'a [u8],
+        proof: &'a [u8],
+    ) -> BoxFuture<'a, Result<Proved>> {
+        Box::pin(async move {
+            let guesser = (login.user.to_owned(), Some(login.peer.ip().to_canonical()));
+            let proved = self.node.access().sign_in_by_proof(guesser, exchange, proof).await;
+            let (identity, signature) = proved.map_err(rejection)?;
+            Ok(Proved { database: self.database(identity, login), signature })
+        })
+    }
+
+    fn connections_max(&self) -> Option<usize> {
+        Some(self.connections_max)
     }
 
     fn forward_cancel(&self, key: CancelKey) -> BoxFuture<'_, ()> {

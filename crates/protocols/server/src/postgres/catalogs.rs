@@ -5,13 +5,17 @@ use std::sync::{Arc, Weak};
 
 use breccia_node::Node;
 use breccia_postgres_dialect::{Catalog, Unlisted, UserTable};
+use breccia_schema::Object;
 use breccia_sql::postgres::{unlisted, user_table};
 use parking_lot::Mutex;
+
+use super::sizes::Sizes;
 
 /// The catalogs of one node.
 pub(crate) struct Catalogs {
     /// A handle with full access.
-    node: Node,
+    pub(super) node: Node,
+    pub(super) sizes: Sizes,
     cache: Mutex<Cache>,
 }
 
@@ -26,7 +30,7 @@ struct Cache {
 
 impl Catalogs {
     pub(crate) fn new(node: Node) -> Self {
-        Self { node, cache: Mutex::default() }
+        Self { node, sizes: Sizes::default(), cache: Mutex::default() }
     }
 
     /// Returns the tables that the user of a handle may see.
@@ -65,7 +69,11 @@ impl Cache {
 
     fn subset(&mut self, sees: impl Fn(&str) -> bool) -> Arc<Catalog> {
         let all = self.complete.tables();
-        let tables: Vec<_> = all.iter().filter(|table| sees(&table.name)).cloned().collect();
+        let is_public = |table: &UserTable| {
+            table.schema.as_ref().and_then(|it| it.object.as_ref()).is_some_and(Object::is_public)
+        };
+        let tables: Vec<_> =
+            all.iter().filter(|it| sees(&it.name) || is_public(it)).cloned().collect();
         let mut unlisted = self.complete.unlisted().clone();
         unlisted.previous_copies.retain(|copy| sees(&copy.name));
         if tables.len() == all.len() && unlisted == *self.complete.unlisted() {
@@ -75,7 +83,8 @@ impl Cache {
         if let Some(catalog) = self.subsets.get(&ids).and_then(Weak::upgrade) {
             return catalog;
         }
-        let catalog = Arc::new(Catalog::new(tables).with_unlisted(unlisted));
+        let catalog = Catalog::new(tables).with_unlisted(unlisted);
+        let catalog = Arc::new(catalog.with_complete(Arc::clone(&self.complete)));
         self.subsets.retain(|_, subset| subset.strong_count() > 0);
         self.subsets.insert(ids, Arc::downgrade(&catalog));
         catalog

@@ -31,10 +31,11 @@ use parking_lot::Mutex;
 use super::catalogs::Catalogs;
 use super::locks::fenced;
 use super::revocation::RevocationCheck;
+use super::temporary::TemporarySchema;
 
 pub(crate) struct NodeDatabase {
     /// A handle that checks the user's current permissions at every read.
-    node: Node,
+    pub(super) node: Node,
     sql: Sql,
     /// How long the analytical engine may take to read a table, or each part of it.
     within: Duration,
@@ -42,7 +43,7 @@ pub(crate) struct NodeDatabase {
     deadline: Option<Instant>,
     /// The report of an API call's only query.
     report: Option<Report>,
-    statements: Statements,
+    pub(super) statements: Statements,
     transaction: Mutex<Option<Arc<Transaction>>>,
     locks: AdvisoryLocks,
     /// The releases of row locks that the client has not waited for yet.
@@ -53,8 +54,10 @@ pub(crate) struct NodeDatabase {
     pass: Option<PassRequest>,
     user: String,
     client: IpAddr,
-    catalogs: Arc<Catalogs>,
+    pub(super) catalogs: Arc<Catalogs>,
     cached: Mutex<Option<CachedCatalog>>,
+    /// `None` for an API call.
+    pub(super) temporary: Option<TemporarySchema>,
 }
 
 struct CachedCatalog {
@@ -83,6 +86,7 @@ impl NodeDatabase {
             client: login.peer.ip().to_canonical(),
             catalogs,
             cached: Mutex::default(),
+            temporary: None,
         }
     }
 
@@ -107,7 +111,7 @@ impl NodeDatabase {
         self.report = Some(report);
     }
 
-    fn transaction(&self) -> Option<Arc<Transaction>> {
+    pub(super) fn transaction(&self) -> Option<Arc<Transaction>> {
         self.transaction.lock().clone()
     }
 
@@ -203,6 +207,22 @@ impl Database for NodeDatabase {
 
     fn may(&self, right: Right, table: &str) -> bool {
         self.node.access().check_right_on(right, table).is_ok()
+    }
+
+    fn has(&self, right: Right) -> bool {
+        let access = self.node.access();
+        // In this order, a user who is removed in between does not pass for an anonymous one.
+        access.signed_in().is_none_or(|user| user.has(right)) && access.check_signed_in().is_ok()
+    }
+
+    fn role_settings(&self) -> Vec<(String, String)> {
+        self.node.access().signed_in().into_iter().flat_map(|user| user.settings).collect()
+    }
+
+    fn users(&self) -> Arc<[User]> {
+        let access = self.node.access();
+        let known = access.known_users().into_iter().filter(|_| access.check_signed_in().is_ok());
+        known.map(Arc::unwrap_or_clone).collect()
     }
 
     fn is_authenticated(&self) -> bool {
@@ -350,6 +370,7 @@ impl Database for NodeDatabase {
                 let request = self.request_in(transaction.as_ref(), request)?;
                 return Box::pin(self.statements.define(syntax, types, request)).await;
             }
+            self.temporary.iter().for_each(TemporarySchema::on_define);
             // A lease omits changes that are committed but not yet acknowledged.
             let catalog = self.node.catalog();
             catalog.refresh_tables().await.map_err(tables_unavailable)?;

@@ -8,7 +8,11 @@ mod database;
 
 mod catalogs;
 mod locks;
+mod objects;
 mod revocation;
+mod scram;
+mod sizes;
+mod temporary;
 
 pub(crate) use catalogs::Catalogs;
 pub(crate) use database::NodeDatabase;

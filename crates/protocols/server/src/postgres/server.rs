@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::backend::{FrontConnections, NodeBackend};
+use super::temporary::Temporaries;
 use crate::http;
 use crate::sockets::{Accepted, Port};
 use crate::stream::{PostgresStream, Tls};
@@ -28,6 +29,7 @@ pub struct Server {
     tls: Arc<Tls>,
     /// The node reaches the connections for as long as this exists.
     offered: Arc<dyn LocalConnections>,
+    temporaries: Arc<Temporaries>,
 }
 
 impl Server {
@@ -40,7 +42,8 @@ impl Server {
     pub fn over(listener: TcpListener, node: &Node, http: &mut http::Config) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let sql = Sql::new(node.clone(), http.extensions.functions(node.clone()), http.sql);
-        let backend = Arc::new(NodeBackend::new(node.clone(), sql.clone()));
+        let backend = Arc::new(NodeBackend::new(node.clone(), sql.clone(), http.connections_max));
+        let temporaries = Arc::clone(&backend.temporaries);
         let front = Front::new(backend, node.request_memory().clone());
         http.extensions.sql = Some(sql);
         http.collectors.push(Box::new(front.metrics().clone()));
@@ -48,6 +51,7 @@ impl Server {
         node.cluster().offer_connections(&offered);
         Ok(Self {
             offered,
+            temporaries,
             front,
             port: Port::new(listener, http.connections_max, TOO_MANY_CONNECTIONS),
             address,
@@ -64,12 +68,14 @@ impl Server {
     /// Serves until the token is canceled. The server then stops accepting connections, and closes
     /// each connection when its transaction has ended, or after `SHUTDOWN_GRACE` at the latest.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        let Self { front, mut port, address, tls, offered } = self;
+        let Self { front, mut port, address, tls, offered, temporaries } = self;
         Box::pin(async move {
             tracing::info!(%address, "serving the PostgreSQL protocol");
             let mut connections = JoinSet::new();
+            let mut sweeping = Box::pin(temporaries.sweep());
             loop {
                 let accepted = tokio::select! {
+                    () = &mut sweeping => break,
                     () = stop.cancelled() => break,
                     accepted = port.accept() => accepted,
                     Some(_) = connections.join_next() => continue,
@@ -81,7 +87,7 @@ impl Server {
                 let serving = front.serve(Box::new(PostgresStream::new(stream, &tls)), peer, &stop);
                 connections.spawn(trace::scope(serving).map(move |()| drop(slot)));
             }
-            drop(port);
+            drop((port, sweeping));
             let ended = async { while connections.join_next().await.is_some() {} };
             if timeout(SHUTDOWN_GRACE, ended).await.is_err() {
                 tracing::warn!("connections were still open at the end of the grace period");

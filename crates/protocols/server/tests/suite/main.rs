@@ -20,6 +20,8 @@ mod manual;
 mod members;
 mod multiplex;
 mod openapi;
+#[cfg(feature = "sql")]
+mod postgres;
 mod readiness;
 mod resp;
 mod resp_cluster;

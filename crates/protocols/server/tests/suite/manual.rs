@@ -181,6 +181,8 @@ fn the_limits_of_postgres_connections_are_those_of_the_code() {
         ("message with a statement or parameters", size(postgres::MESSAGE_BYTES_MAX)),
         ("result row", size(postgres::ROW_BYTES_MAX)),
         ("open portals and cursors", grouped(postgres::PORTALS_MAX)),
+        ("rows of `pg_stat_statements` per node", grouped(postgres::COUNTED_STATEMENTS_MAX)),
+        ("time that `drop database` waits for other connections", time(postgres::VACATE_TIMEOUT)),
         ("changed settings", size(postgres::SETTINGS_BYTES_MAX)),
         (
             "memory for statements, portals, savepoints and queries without user tables",

@@ -30,7 +30,7 @@ fn id_of(reply: MetaReply) -> TableId {
 }
 
 fn create(shard: &mut Shard, name: &str) -> TableId {
-    let identity = Some(Identity { kind: IdentityKind::Serial, start: 1 });
+    let identity = Some(Identity::new(IdentityKind::Serial));
     let id = Column { identity, ..Column::new(ColumnId(1), "id", Type::INT2, Modifier::NONE) };
     let schema = Schema::new(vec![id], Vec::new(), Key::Generated).expect("is valid");
     let definition = Box::new(Definition { options: TableOptions::default(), schema, feed: None });

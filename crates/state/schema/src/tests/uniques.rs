@@ -3,11 +3,12 @@
 use breccia_postgres_values::text;
 
 use super::{phases, schema};
-use crate::{Alteration, CONTEXT, Modifier, Schema, Type, UniqueValue};
+use crate::{Alteration, CONTEXT, ColumnId, IndexForm, Modifier, Schema, Type, UniqueValue};
 
 fn add(name: &str, columns: &[&str]) -> Alteration {
-    let columns = columns.iter().map(|name| (*name).to_owned()).collect();
-    Alteration::AddUnique { name: name.into(), columns, is_constraint: true }
+    let id = |name: &&str| ColumnId(u16::from(name.as_bytes()[0] - b'a') + 1);
+    let form = IndexForm::plain(&Vec::from_iter(columns.iter().map(id)));
+    Alteration::AddUnique { name: name.into(), form, is_constraint: true }
 }
 
 fn retype(ty: Type) -> Alteration {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_schema::{
-    Alteration, Assignment, Column, ColumnId, Error, Function, Key, Modifier, Program, Schema,
-    Type, Value,
+    Alteration, Assignment, Column, ColumnId, Error, Function, IndexForm, Key, Modifier, Program,
+    Schema, Type, Value,
 };
 use breccia_store::{
     Durability, Engine, MemoryEngine, ShardEngine, SlotFilter, SlotRules, TableReader,
@@ -327,8 +327,8 @@ fn a_unique_build_claims_an_expired_row_that_a_prepared_update_brings_back() {
         let life = Duration::from_secs(20);
         replica.write(&[0, 1, 2, 4].map(|n| row(n).expiring(Expiry::After(life))));
         replica.write(&[row(3)]);
-        let columns = vec!["n".into()];
-        let unique = Alteration::AddUnique { name: "u".into(), columns, is_constraint: true };
+        let form = IndexForm::plain(&[ColumnId(1)]);
+        let unique = Alteration::AddUnique { name: "u".into(), form, is_constraint: true };
         replica.alter(unique, Work::Check);
 
         let expires_at = replica.now.saturating_add(HOUR);

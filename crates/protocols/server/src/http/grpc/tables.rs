@@ -43,7 +43,7 @@ async fn create(app: App, request: Request<v1::CreateTableRequest>) -> Result<v1
 
 async fn list(app: App, request: Request<v1::ListTablesRequest>) -> Result<v1::ListTablesResponse> {
     let app = reading(&app, &request)?;
-    let tables = app.node.tables().await?.iter().map(|table| v1::Table::from(&**table)).collect();
+    let tables = app.listed_tables().await?.iter().map(|table| v1::Table::from(&**table)).collect();
     Ok(v1::ListTablesResponse { tables })
 }
 

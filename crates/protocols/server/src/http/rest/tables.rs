@@ -153,7 +153,7 @@ pub(super) async fn list(
     Reading(app): Reading,
     Params(params): Params<ListParams>,
 ) -> Result<Json<TablesBody>, Problem> {
-    let mut tables = app.node.tables().await?;
+    let mut tables = app.listed_tables().await?;
     if let Some(name) = params.name.as_deref() {
         tables.retain(|table| table.name == name || live_name(&table.name) == Some(name));
     }
