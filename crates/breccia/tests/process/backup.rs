@@ -1,6 +1,7 @@
 //! Backups from the command line: made by `dev`, read without a cluster, and restored.
 
 mod moments;
+mod objects;
 mod tables;
 mod typed;
 

@@ -260,7 +260,13 @@ pub(super) async fn open_table(
         Some(moment) => BackupTable::open_at(source.clone(), name, moment, scratch),
         None => BackupTable::open(source.clone(), name, scratch),
     };
+    let is_rowless = |table: &BackupTable| {
+        table.schema().and_then(|it| it.schema.object.as_ref()).is_some_and(|it| !it.has_rows())
+    };
     match opening.await {
+        Ok(table) if is_rowless(&table) => Err(Failure::fix(format!(
+            "{name} is a SQL object, not a table; restore the cluster, or create it again with SQL"
+        ))),
         Err(error @ RestoreError::UnknownTable { backup, .. }) => Err(Failure::fix(format!(
             "{error}; see `breccia backup tables {backup}`, or choose another backup from \
              `breccia backup list`"

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use breccia_client::{Code, Column, ColumnType, Error};
 use breccia_command::client::Server;
+use breccia_types::sql_name::{DEFAULT_DATABASE, PUBLIC, SqlName};
 use futures::TryStreamExt;
 use serde::de::IgnoredAny;
 
@@ -44,7 +45,13 @@ pub(crate) async fn warn(server: &Server, table: &str, columns: &[Column], exten
 fn queries(table: &str, columns: &[Column], extent: Extent) -> Vec<String> {
     let typed = columns.iter().filter(|column| column.column_type != ColumnType::Json);
     let names: Vec<_> = typed.map(|column| quoted(&column.name)).collect();
-    let table = quoted(table);
+    let SqlName { database, schema, name } = SqlName::of(table);
+    // The queries of this interface cannot reach another database.
+    if database != DEFAULT_DATABASE {
+        return Vec::new();
+    }
+    let table =
+        if schema == PUBLIC { quoted(&name) } else { quoted(&schema) + "." + &quoted(&name) };
     let query = |names: &[String]| {
         let counts: Vec<_> = names.iter().map(|name| format!("count({name})")).collect();
         let rows = match extent {

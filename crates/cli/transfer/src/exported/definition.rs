@@ -66,7 +66,17 @@ impl Definition {
         let mut typed = None;
         if is_typed {
             let json = server.ask(server.export_schema(&table.name)).await?.schema;
-            typed = Some(serde_json::from_str(&json).map_err(|error| unreadable(&error))?);
+            let exported: Value =
+                serde_json::from_str(&json).map_err(|error| unreadable(&error))?;
+            let object = exported.pointer("/schema/object").filter(|it| !it.is_null());
+            if object.is_some_and(|object| object.get("materialized_view").is_none()) {
+                return Err(Failure::fix(format!(
+                    "{} is a SQL object, not a table; export it with pg_dump, or its rows with \
+                     `breccia sql`",
+                    table.name
+                )));
+            }
+            typed = Some(exported);
         }
         let recorded = inferred.recorded.then_some(inferred.names.as_slice());
         Ok(Self::new(&table.options, recorded, indexes.iter().map(Into::into).collect(), typed))

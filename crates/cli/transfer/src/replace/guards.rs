@@ -5,6 +5,7 @@ use std::time::Duration;
 use breccia_client::{Code, Request};
 use breccia_command::client::{Server, set};
 use breccia_command::exit::Failure;
+use breccia_types::sql_name::SqlName;
 use breccia_types::table::staged_name;
 use clap::Args;
 use futures::TryStreamExt;
@@ -43,7 +44,7 @@ impl Guards {
 
     /// Rejects a check that cannot depend on the new rows, because it would pass for any load.
     pub fn validate(&self, table: &str) -> Result<(), Failure> {
-        let staged = staged_name(table);
+        let staged = staged_name(&SqlName::of(table).name);
         let quoted = ['"', '\''].map(|quote| format!("{quote}{staged}{quote}"));
         match self.checks.iter().find(|query| !quoted.iter().any(|name| query.contains(name))) {
             Some(query) => Err(Failure::usage(format!(

@@ -108,7 +108,6 @@ async fn features_and_guarantees_that_are_not_given_are_rejected() {
     for (sql, state) in [
         ("copy three from stdin", "0A000"),
         ("copy stock from stdin where n > 0", "0A000"),
-        ("with gone as (delete from three returning *) table gone", "0A000"),
         ("set standard_conforming_strings = off", "0A000"),
         ("set datestyle = iso, dmy", "0A000"),
         ("set role other", "0A000"),

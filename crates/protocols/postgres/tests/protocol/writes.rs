@@ -16,7 +16,11 @@ async fn responses_agree_with_the_number_of_commits() {
     for (messages, expected, commits) in [
         ("Q WRITE", "C(DELETE 3) Z(I)", 1),
         ("P - truncate stock | D S - | B - - | E - | S", "1 t() n 2 C(TRUNCATE TABLE) Z(I)", 1),
-        ("Q select setval('stock_id_seq', 7)", "T(setval:20) D(7) C(SELECT 1) Z(I)", 1),
+        (
+            "Q with gone as (WRITE returning n) table gone",
+            "T(n:20) D(1) D(2) D(3) C(SELECT 3) Z(I)",
+            1,
+        ),
         ("P - update stock set n = $1 returning id | D S - | S", "1 t(20) T(id:23) Z(I)", 0),
         (
             "P - WRITE returning n | B - - | E - 2 | E - 2 | E - | S",

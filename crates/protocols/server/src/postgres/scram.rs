@@ -15,15 +15,17 @@ pub(super) fn derivation(
     users: &[Arc<User>],
     own: impl Fn(&str) -> Option<Derivation>,
 ) -> Option<Derivation> {
-    if users.iter().any(|user| user.name == name) {
-        return own(name);
-    }
     let secret = users.iter().find_map(|user| user.password.as_ref())?;
     let digest = |purpose: &str| -> [u8; 32] {
         let keyed = Sha256::new().chain_update(&secret.0).chain_update([0]);
         keyed.chain_update(name).chain_update([0]).chain_update(purpose).finalize().into()
     };
-    let model = own(&users.iter().min_by_key(|user| digest(&user.name))?.name)?;
+    // This comes first, so that the response takes equally long for any name.
+    let model = users.iter().min_by_key(|user| digest(&user.name))?;
+    if users.iter().any(|user| user.name == name) {
+        return own(name);
+    }
+    let model = own(&model.name)?;
     let salt = digest("").into_iter().cycle().take(model.salt.len()).collect();
     Some(Derivation { salt, ..model })
 }

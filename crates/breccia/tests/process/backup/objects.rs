@@ -1,0 +1,74 @@
+//! Restores and exports of tables that other SQL objects refer to.
+
+use breccia_testkit::process::Node;
+
+use super::tables::start;
+use crate::lines::run;
+
+const SCHEMA: &str = "
+    create schema app;
+    create table parent (id int primary key);
+    create table app.child (id int primary key, parent int references parent, n int);
+    create unique index on app.child (abs(n)) where n <> 0;
+    create view linked as select id from app.child;
+    create sequence counter;
+    insert into parent values (1);
+    insert into app.child values (1, 1, -1);
+    alter table app.child add constraint positive check (n >= 0) not valid";
+
+/// Returns the error of a statement, or nothing.
+fn attempt(node: &Node, sql: &str) -> String {
+    let outcome = node.run(&["sql", "--write", sql]);
+    if outcome.code == 0 { String::new() } else { outcome.err }
+}
+
+#[test]
+fn no_restore_or_import_of_one_table_leaves_an_orphan_or_a_dangling_foreign_key() {
+    let (_folder, node) = start();
+    assert_eq!(attempt(&node, SCHEMA), "");
+    run(&node, "backup now").ok();
+    let export = run(&node, "export app~child").ok();
+    let replace =
+        "delete from app.child; update parent set id = 2; insert into app.child values (2, 2)";
+    assert_eq!(attempt(&node, replace), "");
+
+    for outcome in [
+        run(&node, "backup restore parent --replace"),
+        run(&node, "backup restore app~child --replace"),
+        node.run_with(&["import", "app~child", "-", "--replace"], export.as_bytes()),
+    ] {
+        assert!(outcome.code != 0 && outcome.err.contains("foreign key"), "{outcome:?}");
+    }
+    assert!(attempt(&node, "delete from parent").contains("violates foreign key"));
+
+    run(&node, "backup restore app~child --as app~restored").ok();
+    node.run_with(&["import", "app~imported", "-"], export.as_bytes()).ok();
+    for table in ["app.restored", "app.imported"] {
+        let insert = |row| attempt(&node, &format!("insert into {table} values {row}"));
+        assert_eq!(insert("(3, 99, 0)"), "", "{table}");
+        assert!(insert("(4, 2, 1)").contains("duplicate key"), "{table}");
+        assert!(insert("(5, 2, -5)").contains("positive"), "{table}");
+    }
+}
+
+#[test]
+fn an_object_without_rows_does_not_come_back_as_an_empty_table() {
+    let (_folder, node) = start();
+    assert_eq!(attempt(&node, SCHEMA), "");
+    run(&node, "backup now").ok();
+    for line in ["export linked", "backup export linked", "backup restore counter --as other"] {
+        let outcome = run(&node, line);
+        assert!(outcome.code != 0 && outcome.err.contains("is a SQL object"), "{outcome:?}");
+    }
+}
+
+#[test]
+fn an_import_rejects_a_check_that_would_add_actions_to_its_statement() {
+    let (_folder, node) = start();
+    assert_eq!(attempt(&node, SCHEMA), "");
+    let export = run(&node, "export app~child").ok();
+    let altered = export.replace("n >= 0", "true)), drop column id, add check ((true");
+    assert_ne!(altered, export);
+    let outcome = node.run_with(&["import", "copy", "-"], altered.as_bytes());
+    assert!(outcome.code != 0 && outcome.err.contains("not one expression"), "{outcome:?}");
+}
