@@ -13,9 +13,11 @@ mod joins;
 mod locking;
 mod qualify;
 mod queries;
+mod references;
 mod select;
 mod sources;
 mod splits;
+mod stored_views;
 mod views;
 mod windows;
 pub(crate) mod writes;
@@ -29,6 +31,7 @@ mod extensions;
 mod overloads;
 mod own;
 pub(crate) mod stored;
+mod user_types;
 
 #[cfg(test)]
 mod tests;
@@ -46,6 +49,9 @@ pub(crate) use analyzer::Analyzer;
 pub(crate) use coercion::{Folding, number_value};
 pub(crate) use extensions::TRY_CAST;
 pub(crate) use lifting::Lifting;
+pub(crate) use references::view_of;
+pub(crate) use stored_views::{grouped_keys, view_definition, view_query};
+pub(crate) use user_types::{DOMAIN_CAST, ENUM_COMPARISONS};
 
 /// The declared type of a parameter that is a list, but whose items take their type from its place.
 pub const UNTYPED_LIST: Type = Type::UNKNOWN.array();

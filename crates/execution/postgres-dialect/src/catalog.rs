@@ -1,9 +1,11 @@
 //! The tables that a user can see, and the system tables and functions that describe them.
 
+mod acl;
 mod cache;
 mod constraint;
 mod contents;
 mod definitions;
+mod extension;
 mod index;
 mod names;
 mod oids;
@@ -15,13 +17,14 @@ mod rows;
 mod scope;
 mod sequence;
 mod session;
+mod shown;
 mod system_table;
 #[cfg(test)]
 pub(crate) mod tests;
 mod types;
 mod user_table;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -30,15 +33,15 @@ use breccia_schema::Object;
 use breccia_types::sql_name::{DEFAULT_DATABASE, PUBLIC, SqlName};
 use breccia_types::table::STAGED_SUFFIX;
 
+pub(crate) use extension::is_of_extension;
 pub(crate) use index::IndexKind;
 pub use index::IndexRelation;
-pub(crate) use names::relation as relation_named;
 pub use relation::{Relation, Schema};
 pub use rows::SystemRow;
 pub use scope::Scope;
 pub use sequence::Sequence;
 pub(crate) use sequence::identity_max;
-pub use session::{CursorEntry, PreparedEntry, Right, Session, SettingEntry, TableSize};
+pub use session::*;
 pub use system_table::SystemTable;
 pub use user_table::{TableColumn, TableIndex, UserTable};
 
@@ -60,6 +63,8 @@ pub struct Catalog {
     namesakes: BTreeMap<String, Vec<Namesake>>,
     /// The OIDs of the users' schemas, by the names of databases and of schemas.
     databases: BTreeMap<String, BTreeMap<String, u32>>,
+    /// The stored names of the schemas that contain anything.
+    occupied: HashSet<String>,
     /// The enums and the domains, by their OIDs in `pg_type`.
     types: BTreeMap<u32, Arc<UserTable>>,
     /// The tables of foreign keys, by the ids of the keys.
@@ -139,6 +144,7 @@ impl Catalog {
                 *oid = table.oid();
             }
         }
+        self.occupied.extend((!name.name.is_empty()).then(|| name.sibling("")));
         self.types.extend(table.type_oid().map(|oid| (oid, Arc::clone(table))));
         if let Some(schema) = table.schema.as_ref().filter(|_| !table.name.ends_with(STAGED_SUFFIX))
         {
@@ -271,6 +277,12 @@ impl Catalog {
             return self.has_database(database);
         }
         self.databases.get(database).is_some_and(|schemas| schemas.contains_key(name))
+    }
+
+    /// Returns whether a schema contains anything.
+    #[must_use]
+    pub fn has_relations_in(&self, database: &str, schema: &str) -> bool {
+        self.occupied.contains(&SqlName::new(database, schema, "").stored())
     }
 
     /// Returns the enum, or the array of one, that has this OID.

@@ -10,6 +10,7 @@ mod tests;
 use std::time::Duration;
 
 use breccia_postgres_values::{Modifier, Type, Value};
+use breccia_types::sql_name::SqlName;
 
 pub(crate) use expressions::expression;
 pub use expressions::{ITEMS_MAX, aggregate, clipped, conjunction, sort_key, window};
@@ -187,7 +188,11 @@ impl Target {
     /// Refers to a table.
     #[must_use]
     pub fn table(name: &str, alias: Option<&str>) -> Self {
-        Self { field: "Relation Name", name: name.to_owned(), alias: alias.map(str::to_owned) }
+        Self {
+            field: "Relation Name",
+            name: SqlName::of(name).name.into_owned(),
+            alias: alias.map(str::to_owned),
+        }
     }
 
     /// The name by which expressions refer to the object.

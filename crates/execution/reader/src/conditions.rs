@@ -178,8 +178,13 @@ impl<'a> Columns<'a> {
     }
 
     fn ty(self, column: usize) -> Type {
-        self.access.table.columns.get(column).map_or(Type::TEXT, |column| column.ty)
+        self.access.table.columns.get(column).map_or(Type::TEXT, |column| at_shards(column.ty))
     }
+}
+
+/// Returns the type as which shards read a column. They know an enum only by its labels.
+pub(crate) fn at_shards(ty: Type) -> Type {
+    if ty.enumeration().is_some() { Type { scalar: Type::TEXT.scalar, ..ty } } else { ty }
 }
 
 fn scalar(value: &Value, ty: Type, column_type: ColumnType) -> Option<Scalar<'static>> {

@@ -6,9 +6,11 @@ use breccia_lookup::{Decoder, Field, FieldOrder, PrimaryKey, Shape, VALUE, modif
 use breccia_node::Node;
 use breccia_postgres_dialect::reading::{Access, Path};
 use breccia_postgres_dialect::{TableColumn, UserTable};
-use breccia_schema::{KeyCodec, Presenter, Schema, committed_revision};
+use breccia_schema::{Column, KeyCodec, Presenter, Schema, committed_revision};
 use breccia_shard::unique::ENTRIES;
 use breccia_types::{Index, Retention, Table};
+
+use crate::conditions::at_shards;
 
 /// An [`Access`] in terms of the stored table.
 pub(crate) struct Prepared {
@@ -85,7 +87,7 @@ impl Prepared {
 
 fn field(described: &UserTable, position: usize, table: &Table) -> Option<Field> {
     if let Some(column) = described.schema.as_ref().and_then(|it| it.columns.get(position)) {
-        return Some(Field::Typed(column.clone()));
+        return Some(Field::Typed(Column { ty: at_shards(column.ty), ..column.clone() }));
     }
     let TableColumn { name, ty, modifier, .. } = described.columns.get(position)?;
     if name == VALUE

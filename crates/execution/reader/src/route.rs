@@ -166,7 +166,7 @@ fn entries(
     at: usize,
 ) -> Option<Vec<Bytes>> {
     let schema = prepared.schema.as_ref()?;
-    let unique = schema.uniques.get(at)?;
+    let unique = schema.uniques.get(at).filter(|unique| unique.is_on_columns())?;
     let positions = unique.columns.iter().map(|id| schema.position_of(*id));
     let tuples = columns.tuples(&read.condition, &positions.collect::<Option<Vec<_>>>()?)?;
     let entry = |tuple: Vec<Value>| {

@@ -92,7 +92,7 @@ pub(crate) fn keys_of(scan: &Scan) -> Vec<Vec<String>> {
         let codec = KeyCodec::new(schema);
         let columns = codec.positions().iter().filter_map(|at| schema.columns.get(*at));
         keys.push(columns.map(|column| column.name.clone()).collect());
-        for unique in &schema.uniques {
+        for unique in schema.uniques.iter().filter(|unique| unique.is_on_columns()) {
             let columns = unique.columns.iter().filter_map(|id| schema.column_with_id(*id));
             keys.push(columns.map(|column| column.name.clone()).collect());
         }

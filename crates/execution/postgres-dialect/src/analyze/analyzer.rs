@@ -1,6 +1,6 @@
 //! The state of an analysis, and its limits.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,12 +11,13 @@ use super::asof::Asof;
 use super::ctes::CteEntry;
 use super::lifting::Lifting;
 use super::namespace::Range;
+use super::references::Mention;
 use super::select::Target;
 use super::{UNTYPED_LIST, fail};
 use crate::syntax::ast::{self, Node, Position};
 use crate::syntax::too_complex;
 use crate::tree::{
-    Aggregate, Column, ColumnId, Expr, ExprKind, Origin, Output, SetCall, WindowCall,
+    Aggregate, Column, ColumnId, Expr, ExprKind, Origin, Output, Query, SetCall, WindowCall,
 };
 use crate::{Scope, UserTable};
 
@@ -59,6 +60,12 @@ pub(crate) struct Analyzer<'a> {
     pub(super) lock_count: u32,
     /// `None` unless the result becomes a template.
     pub(super) lifting: Option<Lifting<'a>>,
+    /// The names of other objects, while the text of a new view is analyzed.
+    pub(super) mentions: Option<RefCell<Vec<Mention>>>,
+    /// Whether the query only defines a view, and will not run.
+    pub(super) is_defining: bool,
+    /// The number of views around the text that is analyzed.
+    pub(super) view_depth: usize,
     steps: Cell<usize>,
     steps_max: usize,
 }
@@ -179,6 +186,9 @@ impl<'a> Analyzer<'a> {
             may_lock: false,
             lock_count: 0,
             lifting: None,
+            mentions: None,
+            is_defining: false,
+            view_depth: 0,
             steps: Cell::new(0),
             steps_max: STEPS_MAX,
         }
@@ -187,6 +197,26 @@ impl<'a> Analyzer<'a> {
     /// Starts with parameters of these types. `None` is inferred.
     pub(crate) fn declaring(scope: Scope<'a>, parameters: &[Option<Type>]) -> Self {
         Self::new(scope, parameters.iter().map(|ty| ty.unwrap_or(Type::UNKNOWN)).collect())
+    }
+
+    /// Analyzes the query of a view as a subquery that can read nothing around it.
+    pub(super) fn separate_query(&mut self, syntax: &ast::Query) -> Result<Box<Query>> {
+        let mut inner = Box::new(Analyzer::new(self.scope, Vec::new()));
+        inner.outer.resize_with(self.depth(), Level::default);
+        inner.columns = std::mem::take(&mut self.columns);
+        inner.tables = std::mem::take(&mut self.tables);
+        inner.cte_count = self.cte_count;
+        inner.is_defining = self.is_defining;
+        inner.view_depth = self.view_depth + 1;
+        inner.steps.set(self.steps.get());
+        inner.steps_max = self.steps_max;
+        let query = inner.query(syntax);
+        self.columns = inner.columns;
+        self.tables = inner.tables;
+        self.cte_count = inner.cte_count;
+        self.has_ascii_collation |= inner.has_ascii_collation;
+        self.steps.set(inner.steps.get());
+        query
     }
 
     pub(super) fn depth(&self) -> usize {

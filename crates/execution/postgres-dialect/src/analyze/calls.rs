@@ -7,6 +7,7 @@ use super::analyzer::{Analyzer, Clause, PendingGrouping, Role, check_width};
 use super::containers::{require_ordinary_bounds, restore_vector};
 use super::overloads::{Overload, is_operator, undefined};
 use super::{fail, hints};
+use crate::catalog::is_of_extension;
 use crate::evaluate::types_of;
 use crate::syntax::ast::{Call, Sort};
 use crate::syntax::syntax_error;
@@ -72,7 +73,7 @@ impl<'a> Analyzer<'a> {
                 format!("schema \"{schema}\" does not exist"),
             );
         }
-        if schema != home || is_operator(name) {
+        if (schema != home && !(schema == "public" && is_of_extension(name))) || is_operator(name) {
             return Err(undefined(&call.name.to_string(), &types_of(arguments)));
         }
         // PostgreSQL takes untyped bounds for a pattern and its escape character.

@@ -2,10 +2,11 @@
 
 use breccia_postgres_values::cast::{self, coercion};
 use breccia_postgres_values::{
-    Coercion, Context, Error, Modifier, Numeric, Result, SqlState, Type, Value, text,
+    Coercion, Context, Modifier, Numeric, Result, SqlState, Type, Value, text,
 };
 
 use super::analyzer::Analyzer;
+use super::user_types::{NamedType, constrained};
 use super::{UNTYPED_LIST, fail};
 use crate::evaluate::Environment;
 use crate::syntax::ast::{Kind, Node, TypeName};
@@ -53,31 +54,19 @@ impl Folding {
 
 impl<'a> Analyzer<'a> {
     pub(super) fn cast(&mut self, operand: &'a Node, name: &TypeName) -> Result<Expr> {
-        let ty = self.named_type(name)?;
-        let modifier = name.modifier(ty)?;
+        let NamedType { ty, modifier, domain } = self.named_type(name)?;
         let expr = match &*operand.kind {
             Kind::Array(items) if ty.is_array => self.array(items, ty.element()),
             _ => self.expr(operand),
         }?;
-        let expr = self.convert_for(expr, ty, modifier, Coercion::Explicit)?;
-        if expr.modifier == modifier {
-            return Ok(expr);
+        let mut expr = self.convert_for(expr, ty, modifier, Coercion::Explicit)?;
+        if expr.modifier != modifier {
+            expr = Expr { kind: ExprKind::Cast(Box::new(expr)), ty, modifier };
         }
-        Ok(Expr { kind: ExprKind::Cast(Box::new(expr)), ty, modifier })
-    }
-
-    pub(super) fn named_type(&self, name: &TypeName) -> Result<Type> {
-        name.resolve().map_err(|error| {
-            let quoted = format!("\"{}\"", name.name.last);
-            let exists = name.name.is_built_in()
-                && !name.is_array
-                && self.scope.cast_object(quoted.into(), Type::TEXT, Type::REGTYPE).is_ok();
-            if exists {
-                Error::unsupported(format_args!("the type {}", name.name)).at(name.position.0)
-            } else {
-                error
-            }
-        })
+        match domain {
+            Some(domain) => constrained(expr, &domain),
+            None => Ok(expr),
+        }
     }
 
     /// Converts the argument of a clause or a keyword to the type that it requires.
@@ -166,7 +155,15 @@ impl<'a> Analyzer<'a> {
     fn literal(&self, text: &str, ty: Type) -> Result<Expr> {
         self.spend(text.len())?;
         if ty.is_object() {
-            return self.constant(self.scope.cast_object(text.into(), Type::TEXT, ty)?, ty);
+            let object = self.scope.cast_object(text.into(), Type::TEXT, ty)?;
+            if let (Value::Object(object), Type::REGCLASS, Some(position)) =
+                (&object, ty, self.literals.get(text))
+                && let Some(target) = self.scope.relation_with_oid(object.oid)
+                && let Some(target) = target.stored_name()
+            {
+                self.mention(*position, &target);
+            }
+            return self.constant(object, ty);
         }
         if ty.element().is_some_and(Type::is_object) {
             return Ok(Expr::new(

@@ -52,6 +52,9 @@ impl<'a> Analyzer<'a> {
         if array.ty == Type::JSONB {
             return self.json_subscript(array, index);
         }
+        if array.ty == Type::NAME {
+            return self.character_of(array, index);
+        }
         let element = element_of(&array)?;
         restore_vector(&mut array);
         let index = Box::new(self.assign(index, Type::INT4, "a subscript")?);
@@ -61,6 +64,15 @@ impl<'a> Analyzer<'a> {
             kind: ExprKind::Subscript { array: Box::new(array), index },
         };
         self.convert(item, element, Coercion::Explicit)
+    }
+
+    /// The characters of a name count from 0.
+    fn character_of(&mut self, name: Expr, index: Expr) -> Result<Expr> {
+        let one = || Expr::constant(1.into(), Type::INT4);
+        let index = self.assign(index, Type::INT4, "a subscript")?;
+        let start = self.apply("+", vec![index, one()])?;
+        let character = self.apply("substr", vec![name, start, one()])?;
+        self.convert(character, Type::CHAR, Coercion::Explicit)
     }
 
     fn json_subscript(&mut self, document: Expr, index: Expr) -> Result<Expr> {
@@ -289,7 +301,7 @@ fn element_of(array: &Expr) -> Result<Type> {
     match array.ty.element() {
         Some(element) => Ok(element),
         None if matches!(array.kind, ExprKind::Subscript { .. }) => Err(several_dimensions()),
-        None if array.ty == Type::NAME => Err(Error::unsupported("a subscript of a name")),
+        None if array.ty == Type::NAME => Err(Error::unsupported("a slice of a name")),
         None => fail(SqlState::DATATYPE_MISMATCH, format!("cannot subscript type {}", array.ty)),
     }
 }

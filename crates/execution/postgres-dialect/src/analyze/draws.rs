@@ -95,7 +95,7 @@ impl Analyzer<'_> {
     }
 
     /// Returns `select * from` a query of `with`.
-    fn reader_of(&mut self, id: CteId, query: &Query) -> Result<Query> {
+    pub(super) fn reader_of(&mut self, id: CteId, query: &Query) -> Result<Query> {
         let columns = self.define_outputs(&query.outputs, &[], Role::Internal)?;
         let targets = columns.iter().copied().map(Expr::from).collect();
         let select =

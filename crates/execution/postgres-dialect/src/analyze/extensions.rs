@@ -11,6 +11,7 @@ use breccia_postgres_values::{
 use super::analyzer::Analyzer;
 use super::containers::require_ordinary_bounds;
 use super::namespace::Named;
+use super::user_types::NamedType;
 use super::{UNTYPED_LIST, fail};
 use crate::syntax::ast::{Item, Name, Node, Position, StarChanges, TypeName};
 use crate::tree::{Expr, ExprKind, RoutineRef};
@@ -58,8 +59,9 @@ impl<'a> Analyzer<'a> {
     }
 
     pub(super) fn try_cast(&mut self, operand: &'a Node, name: &TypeName) -> Result<Expr> {
-        let ty = self.named_type(name)?;
-        let modifier = name.modifier(ty)?;
+        let NamedType { ty, modifier, domain: None } = self.named_type(name)? else {
+            return Err(Error::unsupported("TRY_CAST to a domain"));
+        };
         let mut operand = self.expr(operand)?;
         self.settle(&mut operand)?;
         if ty == Type::UNKNOWN || coercion(operand.ty, ty).is_none() {

@@ -168,7 +168,9 @@ impl<'a> Analyzer<'a> {
             [database, _] if database != self.scope.session.database() => {
                 Err(Error::unsupported("a reference to another database"))
             }
-            [schema] | [_, schema] => Ok(Some(schema)),
+            [schema] | [_, schema] => {
+                self.scope.check_not_foreign(schema).map(|()| Some(&**schema))
+            }
             _ => Err(syntax_error("a name has too many parts")),
         }
     }

@@ -65,7 +65,8 @@ impl Overload {
                 Pattern::Exact(target) => is_implicit(ty, target),
                 Pattern::Any => true,
                 Pattern::AnyNonArray if ty.element().is_some() => false,
-                Pattern::AnyElement | Pattern::AnyNonArray => {
+                Pattern::AnyEnum if !ty.is_enum() => false,
+                Pattern::AnyElement | Pattern::AnyNonArray | Pattern::AnyEnum => {
                     *overload.element.get_or_insert(ty) == ty
                 }
                 Pattern::AnyArray => {
@@ -197,10 +198,6 @@ pub(super) fn is_operator(name: &str) -> bool {
 }
 
 pub(super) fn undefined(name: &str, types: &[Type]) -> Error {
-    if matches!(name, "nextval" | "currval" | "lastval") {
-        return Error::unsupported(name)
-            .with_hint("Use a serial or identity column, and read its value with RETURNING.");
-    }
     let hint = if RoutineRef::named(name).is_empty() {
         hints::for_name(name)
     } else {

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use breccia_postgres_values::{Body as Implementation, Error, Modifier, Result, SqlState, Type};
+use breccia_schema::{Object, View};
 
 use super::analyzer::{Analyzer, Clause, NODE_STEPS, Role};
 use super::joins::cross;
@@ -17,7 +18,7 @@ use crate::tree::{
     Body, Column, Expr, ExprKind, Origin, Output, RoutineRef, Select, Source, TableFunction,
     TableView,
 };
-use crate::{TableColumn, UserTable};
+use crate::{SystemTable, TableColumn, UserTable};
 
 impl<'a> Analyzer<'a> {
     pub(super) fn sources(&mut self, items: &'a [ast::Source]) -> Result<Option<Source>> {
@@ -54,6 +55,7 @@ impl<'a> Analyzer<'a> {
             }
             SourceKind::Join(join) => self.join(join, alias.is_some()),
         })?;
+        self.mention_source(syntax, &source)?;
         if matches!(
             *syntax.kind,
             SourceKind::Function { .. } | SourceKind::Subquery { is_lateral: true, .. }
@@ -98,7 +100,18 @@ impl<'a> Analyzer<'a> {
             return Ok(source);
         }
         match self.scope.find_relation(self.schema(&name.qualifiers)?, &name.last) {
-            Some(Relation::Table(table)) => self.user_table(table, TableView::Current),
+            Some(Relation::Table(table)) => match table.object() {
+                Some(Object::View(_)) => self.stored_view(table),
+                Some(Object::MaterializedView(View { is_populated: false, .. }))
+                    if !self.is_defining =>
+                {
+                    let message =
+                        format!("materialized view \"{}\" has not been populated", name.last);
+                    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                        .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
+                }
+                _ => self.user_table(table, TableView::Current),
+            },
             Some(Relation::System(table)) => {
                 let key = table.position("oid").filter(|_| !table.is_view);
                 let columns = self.table_range(
@@ -108,14 +121,34 @@ impl<'a> Analyzer<'a> {
                     &table.columns,
                     key.as_slice(),
                 )?;
+                self.measure_rows(table, &columns)?;
                 Ok(Source::System { table, columns })
             }
-            Some(Relation::Sequence(_)) => Err(Error::unsupported("reading a sequence")),
+            Some(Relation::Sequence(sequence)) => self.sequence_row(sequence),
             Some(Relation::Index(_)) => {
                 fail(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))
             }
             None => self.previous_copy(name),
         }
+    }
+
+    /// Replaces the number of a table's rows with a call, so that only a query that reads the number
+    /// has to wait for it.
+    fn measure_rows(&mut self, table: &SystemTable, columns: &[Column]) -> Result<()> {
+        let (oid, rows, function) = match table.name {
+            "pg_class" => ("oid", "reltuples", "pg_estimated_rows"),
+            "pg_stat_all_tables" | "pg_stat_user_tables" => {
+                ("relid", "n_live_tup", "pg_stat_get_live_tuples")
+            }
+            _ => return Ok(()),
+        };
+        let oid = table.position(oid).and_then(|at| columns.get(at));
+        let call = self.apply(function, Vec::from_iter(oid.copied().map(Expr::from)))?;
+        let range = self.level.ranges.last_mut();
+        if let Some(named) = range.and_then(|range| range.columns.get_mut(table.position(rows)?)) {
+            named.expr = call;
+        }
+        Ok(())
     }
 
     pub(super) fn user_table(&mut self, table: &Arc<UserTable>, view: TableView) -> Result<Source> {
@@ -181,6 +214,9 @@ impl<'a> Analyzer<'a> {
         let query = self.query(syntax)?;
         self.level.first_visible = 0;
         let columns = self.define_outputs(&query.outputs, &self.shapes(&query), Role::Source)?;
+        if self.view_depth > 0 {
+            self.inherit_key(&query, &columns);
+        }
         self.add_range(None, &query.outputs, &columns);
         Ok(Source::Subquery { query, columns, is_lateral })
     }

@@ -1,15 +1,15 @@
 //! The expressions and types in the definition of a table.
 
 use breccia_postgres_values::cast::coercion;
-use breccia_postgres_values::{Coercion, Error, Result, SqlState, Type};
+use breccia_postgres_values::{Coercion, Error, Result, SqlState, Type, Value};
 use breccia_schema::Column;
 
 use super::analyzer::{Analyzer, Clause, Role};
 use super::fail;
 use super::namespace::{Named, Range};
 use crate::Scope;
-use crate::syntax::ast::{Kind, Node, TypeName};
-use crate::tree::Expr;
+use crate::syntax::ast::{Node, TypeName};
+use crate::tree::{Expr, ExprKind};
 
 /// The row that an expression can read. A column's `ColumnId` is its position.
 #[derive(Clone, Copy)]
@@ -45,9 +45,6 @@ impl<'a> RowScope<'a> {
 
 /// Analyzes a default. The result can be assigned to the column, but may have another type.
 pub(crate) fn default(node: &Node, column: &Column, scope: &Scope<'_>) -> Result<Expr> {
-    if matches!(&*node.kind, Kind::Call(call) if call.name.last == "nextval") {
-        return Err(Error::unsupported("nextval").with_hint("Use a serial or identity column."));
-    }
     let mut analyzer = Analyzer::new(*scope, Vec::new());
     let expr = match standalone(&mut analyzer, node, "DEFAULT expressions") {
         Err(error) if error.state() == SqlState::UNDEFINED_COLUMN => {
@@ -71,10 +68,12 @@ pub(crate) fn is_assignable(from: Type, to: Type) -> bool {
     coercion(from, to).is_some_and(|least| least <= Coercion::Assignment)
 }
 
-/// Gives a column the type and the modifier that `name` denotes.
+/// Gives a column the type, the modifier and the domain that `name` denotes.
 pub(crate) fn set_type(column: &mut Column, name: &TypeName, scope: &Scope<'_>) -> Result<()> {
-    column.ty = Analyzer::new(*scope, Vec::new()).named_type(name)?;
-    column.modifier = name.modifier(column.ty)?;
+    let named = Analyzer::new(*scope, Vec::new()).named_type(name)?;
+    column.ty = named.ty;
+    column.modifier = named.modifier;
+    column.domain = named.domain;
     Ok(())
 }
 
@@ -83,12 +82,23 @@ fn standalone<'a>(
     node: &'a Node,
     place: &'static str,
 ) -> Result<Expr> {
-    let expr = analyzer.expr_in(Clause::Scalar(place), node)?;
+    let mut expr = analyzer.expr_in(Clause::Scalar(place), node)?;
     if !analyzer.parameters.is_empty() {
         return fail(SqlState::UNDEFINED_PARAMETER, format!("{place} cannot have parameters"));
     }
     if expr.has_subquery() {
         return Err(Error::unsupported(format_args!("a subquery in {place}")).at(node.position.0));
     }
+    qualify_relations(&mut expr, &analyzer.scope);
     Ok(expr)
+}
+
+/// Gives each `regclass` constant a text that has the same meaning under any search path.
+fn qualify_relations(expr: &mut Expr, scope: &Scope<'_>) {
+    if let (ExprKind::Constant(Value::Object(object)), Type::REGCLASS) = (&expr.kind, expr.ty)
+        && let Some(relation) = scope.relation_with_oid(object.oid)
+    {
+        expr.kind = ExprKind::Constant(Value::object(object.oid, relation.qualified_name()));
+    }
+    expr.children_mut().into_iter().for_each(|child| qualify_relations(child, scope));
 }

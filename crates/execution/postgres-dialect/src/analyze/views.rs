@@ -19,6 +19,9 @@ pub(super) fn is_view(call: &Call) -> bool {
 impl<'a> Analyzer<'a> {
     pub(super) fn view(&mut self, call: &'a Call) -> Result<Source> {
         let function = call.name.last.as_str();
+        if self.mentions.is_some() {
+            return Err(Error::unsupported(format_args!("{function} in a view")));
+        }
         let view = match (function, call.arguments.as_slice()) {
             ("versions", [_]) => TableView::Versions,
             ("states", [_]) => TableView::States,
@@ -56,6 +59,7 @@ impl<'a> Analyzer<'a> {
         let table = scope.search(None, |schema| find(&scope.stored_name(schema, name)));
         let table = table.or_else(|| find(name));
         let table = table.ok_or_else(|| self.missing_table(name, name))?;
+        scope.check_not_foreign(&table.sql_name().schema)?;
         let (fits, needed) = match view {
             TableView::States => (table.is_monoid, "a monoid table"),
             TableView::Members => (Database::named(name).is_some(), "a Redis database"),

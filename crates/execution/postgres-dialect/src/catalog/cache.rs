@@ -29,6 +29,10 @@ pub(super) struct Key {
     /// The OID of the only relation that the rows describe.
     pub relation: Option<u32>,
     pub database: String,
+    /// The fingerprint of the permissions.
+    pub grants: Option<u64>,
+    /// The schemas whose names the texts of expressions omit.
+    pub search_path: Option<String>,
     pub user: Option<String>,
 }
 

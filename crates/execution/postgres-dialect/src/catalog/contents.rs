@@ -3,13 +3,16 @@
 mod activity;
 mod built_in;
 mod connection;
+mod dependencies;
 mod information;
+mod objects;
 mod relations;
 
 use std::sync::Arc;
 
 use breccia_postgres_values::{Error, Result, Value};
 
+pub(super) use self::relations::{UNKNOWN_ROW_COUNT, view_text};
 use super::cache::Key;
 use super::rows::{Builder, Rows};
 use super::{Relation, Schema, Scope, SystemRow, SystemTable};
@@ -20,7 +23,7 @@ type Describe = fn(&Scope<'_>, Relation<'_>, &mut Builder<'_>);
 enum Filler {
     /// Rows that describe one relation at a time. The listed columns hold its OID or its name.
     Relations(Describe, &'static [&'static str]),
-    /// Rows that never change.
+    /// Rows that are not looked up by relation.
     Fixed(fn(&Scope<'_>, &mut Builder<'_>)),
     /// Rows that depend on the connection, and are never cached.
     Connection(fn(&Scope<'_>, &mut Builder<'_>)),
@@ -38,10 +41,12 @@ fn filler(table: &SystemTable) -> Option<Filler> {
         "pg_index" => Relations(relations::index, &["indexrelid"]),
         "pg_constraint" => Relations(relations::constraints, &["conrelid"]),
         "pg_attrdef" => Relations(relations::defaults, &["adrelid"]),
-        "pg_sequence" | "pg_sequences" => Relations(relations::sequence, &["seqrelid"]),
+        "pg_sequence" => Relations(relations::sequence, &["seqrelid"]),
+        "pg_sequences" => Connection(relations::sequence_states),
+        "pg_rewrite" => Relations(relations::rule, &["ev_class"]),
         "sequences" => Relations(information::sequence, &["sequence_name"]),
         "pg_tables" => Relations(relations::table, &["tablename"]),
-        "pg_views" => Relations(relations::view, &["viewname"]),
+        "pg_views" | "pg_matviews" => Relations(relations::view, &["viewname", "matviewname"]),
         "pg_indexes"
         | "pg_stat_all_indexes"
         | "pg_stat_user_indexes"
@@ -51,27 +56,48 @@ fn filler(table: &SystemTable) -> Option<Filler> {
         | "pg_stat_user_tables"
         | "pg_statio_all_tables"
         | "pg_statio_user_tables" => Relations(relations::table_statistics, &["relid", "relname"]),
-        "pg_namespace" | "schemata" => Fixed(built_in::schemas),
-        "pg_type" | "pg_am" | "pg_opclass" | "pg_collation" | "pg_language" | "pg_tablespace" => {
-            Fixed(built_in::generated)
-        }
+        "pg_namespace" | "schemata" => Fixed(objects::schemas),
+        "pg_type" => Fixed(objects::types),
+        "pg_enum" => Fixed(objects::labels),
+        "pg_extension" | "pg_available_extensions" => Fixed(objects::extensions),
+        "pg_description" => Fixed(objects::comments),
+        "pg_shdescription" => Fixed(objects::database_comments),
+        "pg_depend" => Fixed(dependencies::fill),
+        "pg_am" | "pg_collation" | "pg_language" | "pg_tablespace" => Fixed(built_in::generated),
+        "pg_opclass" => Fixed(built_in::operator_classes),
         "pg_proc" => Fixed(built_in::procedures),
-        "pg_database" | "information_schema_catalog_name" => Connection(connection::database),
+        "pg_database" => Connection(connection::databases),
+        "pg_auth_members" => Connection(connection::memberships),
+        "pg_db_role_setting" => Connection(connection::role_settings),
+        "pg_stat_statements" => Connection(connection::statement_statistics),
         "pg_roles" | "pg_authid" | "pg_user" => Connection(connection::roles),
         "pg_settings" => Connection(connection::settings),
         "pg_prepared_statements" => Connection(connection::prepared_statements),
         "pg_cursors" => Connection(connection::cursors),
         "pg_stat_activity" => Filler::Activity,
         "pg_locks" => Filler::Locks,
-        "enabled_roles" => Connection(connection::enabled_roles),
         "pg_timezone_names" => Connection(connection::time_zones),
+        _ => return standard_filler(table),
+    })
+}
+
+fn standard_filler(table: &SystemTable) -> Option<Filler> {
+    use Filler::{Connection, Fixed, Relations};
+    Some(match table.name {
+        "information_schema_catalog_name" => Connection(connection::catalog_name),
+        "enabled_roles" => Connection(connection::enabled_roles),
         "tables" | "views" => Relations(information::table, &["table_name"]),
+        "view_table_usage" => Relations(information::view_tables, &["view_name"]),
         "columns" | "column_udt_usage" => Relations(information::columns, &["table_name"]),
+        "domains" => Fixed(information::domains),
         "table_constraints"
         | "check_constraints"
         | "key_column_usage"
-        | "constraint_column_usage"
-        | "constraint_table_usage" => Relations(information::constraints, &["table_name"]),
+        | "referential_constraints" => Relations(information::constraints, &["table_name"]),
+        // These name the parent of a foreign key.
+        "constraint_column_usage" | "constraint_table_usage" => {
+            Relations(information::constraints, &[])
+        }
         "table_privileges" | "role_table_grants" => {
             Relations(information::table_privilege, &["table_name"])
         }
@@ -111,7 +137,10 @@ pub(super) fn rows_where(
         }
         return Ok(rows.finish().all());
     }
-    if !matches!(filler, Filler::Relations(_, keys) if keys.contains(&column.name.as_str())) {
+    // The constraints of domains have the relation zero.
+    if !matches!(filler, Filler::Relations(_, keys) if keys.contains(&column.name.as_str()))
+        || *value == Value::Int(0)
+    {
         return Ok(load(scope, table, filler, None)?.matching(position, column.ty, value));
     }
     // Describing one table must not cost time or memory for all the others.
@@ -141,10 +170,14 @@ fn load(
         return build().map(Arc::new);
     }
     let names_user = table.schema == Schema::Information && table.position("grantee").is_some();
+    let has_grants = names_user || matches!(table.name, "pg_class" | "pg_namespace");
+    let has_sql = table.schema == Schema::Information || table.is_view || table.name == "pg_type";
     let key = Key {
         table: table.oid,
         relation: only.map(Relation::oid),
         database: scope.session.database().to_owned(),
+        grants: has_grants.then(|| super::acl::fingerprint(&scope.session.users())),
+        search_path: has_sql.then(|| scope.search_path().join("\0")),
         user: names_user.then(|| scope.session.user().to_owned()),
     };
     scope.catalog.rows.get_or_build(key, scope.session.catalog_bytes_max(), &build)
@@ -169,6 +202,9 @@ fn build(
                 describe(scope, relation, &mut rows);
                 // Both sides of a join must fit the cache.
                 rows.check_size(scope.session.catalog_bytes_max() / 2)?;
+            }
+            if table.name == "pg_constraint" {
+                objects::domain_constraints(scope, &mut rows);
             }
         }
     }

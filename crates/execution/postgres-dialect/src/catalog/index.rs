@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use breccia_postgres_values::quote_identifier;
-use breccia_schema::{ColumnId, IndexForm, KeySource, SqlIndex, Unique};
+use breccia_schema::{ColumnId, IndexForm, IndexKey, KeySource, SqlIndex, Unique};
 
-use super::{TableColumn, UserTable, oids};
+use super::{Relation, Scope, TableColumn, UserTable, names, oids, shown};
 
 /// The primary key or a secondary index of a user table, with a name that is unique in its schema.
 #[derive(Debug)]
@@ -71,8 +71,8 @@ impl IndexRelation {
             match &key.source {
                 KeySource::Column(id) => self.add_column_with_id(*id)?,
                 KeySource::Expression(formula) => {
-                    let function = formula.sql.split('(').next().filter(|name| !name.is_empty());
-                    self.columns.push(TableColumn::new(function.unwrap_or("expr"), formula.ty));
+                    let name = function_of(&formula.sql).unwrap_or("expr").to_lowercase();
+                    self.columns.push(TableColumn::new(&name, formula.ty));
                     self.numbers.push(0);
                 }
             }
@@ -121,11 +121,76 @@ impl IndexRelation {
         (self.kind == IndexKind::Plain).then_some(index.name.as_str())
     }
 
-    /// Returns the statement that would create the index; `table` is the table's quoted name.
-    pub(super) fn definition(&self, table: &str) -> String {
-        let unique = if self.is_unique() { "UNIQUE " } else { "" };
-        let name = quote_identifier(&self.name);
-        let columns: Vec<_> = self.columns.iter().map(|key| quote_identifier(&key.name)).collect();
-        format!("CREATE {unique}INDEX {name} ON {table} USING btree ({})", columns.join(", "))
+    /// Returns the statement that would create the index.
+    pub(super) fn definition(&self, scope: &Scope<'_>, is_pretty: bool) -> String {
+        let table = Relation::Table(&self.table);
+        let table =
+            if is_pretty { names::relation_name(scope, table) } else { table.qualified_name() };
+        let form = self.form().unwrap_or_default();
+        let keys = (0..self.key_count()).map(|at| {
+            self.column_text(scope, at, is_pretty)
+                + &form.keys.get(at).map(options).unwrap_or_default()
+        });
+        let mut text = format!(
+            "CREATE {}INDEX {} ON {table} USING btree ({}){}",
+            if self.is_unique() { "UNIQUE " } else { "" },
+            quote_identifier(&self.name),
+            Vec::from_iter(keys).join(", "),
+            include_clause(&self.table, &form),
+        );
+        if form.nulls_not_distinct {
+            text.push_str(" NULLS NOT DISTINCT");
+        }
+        if let Some(predicate) = &form.predicate {
+            text +=
+                &format!(" WHERE {}", shown::over(scope, &self.table, &predicate.sql, is_pretty));
+        }
+        text
     }
+
+    /// Returns the number of columns that are not merely included.
+    pub(super) fn key_count(&self) -> usize {
+        self.form().map_or(self.columns.len(), |form| form.keys.len())
+    }
+
+    /// Returns the name or the expression of the column at a position, or else an empty text.
+    pub(super) fn column_text(
+        &self,
+        scope: &Scope<'_>,
+        position: usize,
+        is_pretty: bool,
+    ) -> String {
+        let form = self.form().unwrap_or_default();
+        let Some(KeySource::Expression(formula)) = form.keys.get(position).map(|key| &key.source)
+        else {
+            let column = self.columns.get(position);
+            return column.map(|it| quote_identifier(&it.name).into_owned()).unwrap_or_default();
+        };
+        let text = shown::over(scope, &self.table, &formula.sql, is_pretty);
+        if function_of(&formula.sql).is_some() { text } else { format!("({text})") }
+    }
+}
+
+pub(super) fn include_clause(table: &UserTable, form: &IndexForm) -> String {
+    let names = table.names_at(&table.positions(&form.included));
+    if names.is_empty() { String::new() } else { format!(" INCLUDE ({})", names::list(&names)) }
+}
+
+/// Returns the name of the function, if a stored expression is a call. Any operator would be in
+/// parentheses.
+fn function_of(sql: &str) -> Option<&str> {
+    let name = sql.strip_suffix(')')?.split('(').next()?.rsplit('.').next()?;
+    Some(name).filter(|name| !name.is_empty() && !name.contains([' ', '\'', '[']))
+}
+
+fn options(key: &IndexKey) -> String {
+    let collation = key.collation.iter().map(|it| format!(" COLLATE {}", quote_identifier(it)));
+    let class = key.class.iter().map(|class| format!(" {class}"));
+    let order = match (key.is_descending, key.nulls_first) {
+        (false, false) => "",
+        (false, true) => " NULLS FIRST",
+        (true, true) => " DESC",
+        (true, false) => " DESC NULLS LAST",
+    };
+    String::from_iter(collation.chain(class)) + order
 }

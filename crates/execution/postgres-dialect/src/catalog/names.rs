@@ -36,11 +36,16 @@ pub(super) fn reference(scope: &Scope<'_>, oid: u32, ty: Type) -> Value {
 pub(super) fn name_of(scope: &Scope<'_>, oid: u32, ty: Type) -> Option<String> {
     Some(match ty {
         Type::REGCLASS => relation_name(scope, scope.relation_with_oid(oid)?),
-        Type::REGTYPE => types::format(oid, None)?,
+        Type::REGTYPE => types::format_in(scope, oid, None)?,
         Type::REGNAMESPACE => {
             quote_identifier(scope.schemas().find(|it| it.1 == oid)?.0).to_string()
         }
-        Type::REGROLE => quote_identifier(Role::with_oid(scope.session, oid)?.name).to_string(),
+        Type::REGROLE => quote_identifier(&Role::with_oid(scope, oid)?.name).to_string(),
+        Type::REGPROCEDURE => {
+            let procedure = Procedure::with_oid(oid)?;
+            let types = procedure.arguments.iter().filter_map(|oid| types::format(*oid, None));
+            format!("{}({})", quote_identifier(procedure.name), Vec::from_iter(types).join(","))
+        }
         _ => {
             let Procedure { name, routine, .. } = Procedure::with_oid(oid)?;
             let is_overloaded = routine.is_some() && Procedure::named(name).len() > 1;
@@ -68,9 +73,10 @@ pub(super) fn resolve(scope: &Scope<'_>, name: &str, ty: Type) -> Result<u32> {
     }
     let oid = match ty {
         Type::REGCLASS => Some(relation(scope, name)?.oid()),
-        Type::REGTYPE => types::parse(name),
+        Type::REGTYPE => types::parse_in(scope, name),
         Type::REGNAMESPACE => scope.schema_oid(&unqualified(name)?),
-        Type::REGROLE => Role::named(scope.session, &unqualified(name)?).map(|role| role.oid),
+        Type::REGROLE => Role::named(scope, &unqualified(name)?).map(|role| role.oid),
+        Type::REGPROCEDURE => procedure(scope, name)?,
         _ => {
             let overloads = Procedure::named(&built_in(name).unwrap_or_default());
             if overloads.len() > 1 {
@@ -81,6 +87,16 @@ pub(super) fn resolve(scope: &Scope<'_>, name: &str, ty: Type) -> Result<u32> {
         }
     };
     oid.ok_or_else(|| undefined(ty, name))
+}
+
+/// Finds a function by its name and the types of its arguments, such as `lower(text)`.
+fn procedure(scope: &Scope<'_>, text: &str) -> Result<Option<u32>> {
+    let parts = text.trim_end().strip_suffix(')').and_then(|text| text.split_once('('));
+    let (name, list) = parts.ok_or_else(|| Error::invalid_text(Type::REGPROCEDURE, text))?;
+    let ty = |name| types::parse_in(scope, name).ok_or_else(|| undefined(Type::REGTYPE, name));
+    let arguments: Vec<_> = list.trim().split_terminator(',').map(ty).collect::<Result<_>>()?;
+    let overloads = Procedure::named(&built_in(name).unwrap_or_default());
+    Ok(overloads.iter().find(|it| it.arguments == arguments).map(|it| it.oid))
 }
 
 /// Finds a relation by a name that may be quoted or qualified.
@@ -101,6 +117,11 @@ pub(crate) fn relation<'a>(scope: &Scope<'a>, text: &str) -> Result<Relation<'a>
 pub(super) fn built_in(text: &str) -> Option<String> {
     let mut parts = split(text, '.')?;
     parts.pop().filter(|_| parts.is_empty() || parts == [Schema::Catalog.name()])
+}
+
+/// Returns quoted names with commas between them.
+pub(super) fn list(names: &[&str]) -> String {
+    Vec::from_iter(names.iter().map(|name| quote_identifier(name))).join(", ")
 }
 
 fn unqualified(text: &str) -> Result<String> {

@@ -11,10 +11,14 @@ pub(super) const DATABASE: u32 = 5;
 pub(super) const PUBLIC: u32 = 2_200;
 /// The schema `pg_breccia`.
 pub(super) const INTERNAL_SCHEMA: u32 = 13_001;
-/// The role that owns every object.
+/// The name `postgres` for the default database.
+pub(super) const DATABASE_ALIAS: u32 = 4;
+/// The role that owns the objects that no user does.
 pub(super) const OWNER: u32 = 10;
-/// The signed-in user, unless that user has the owner's name.
-pub(super) const USER: u32 = FIRST_BLOCK - 1;
+/// The role `pg_database_owner`.
+pub(super) const DATABASE_OWNER: u32 = 6_171;
+/// The extension `plpgsql`.
+pub(super) const PLPGSQL: u32 = 13_002;
 /// The access method of tables.
 pub(super) const HEAP: u32 = 2;
 /// The access method of indexes.
@@ -31,6 +35,16 @@ pub(super) const INTERNAL_LANGUAGE: u32 = 12;
 pub(super) const FIRST_FUNCTION: u32 = 7_000;
 /// The number of the only encoding.
 pub(super) const UTF8: i64 = 6;
+
+/// The system tables that list the objects in `pg_depend` and `pg_description`.
+pub(super) const PG_TYPE: u32 = 1_247;
+pub(super) const PG_CLASS: u32 = 1_259;
+pub(super) const PG_DATABASE: u32 = 1_262;
+pub(super) const PG_ATTRDEF: u32 = 2_604;
+pub(super) const PG_CONSTRAINT: u32 = 2_606;
+pub(super) const PG_NAMESPACE: u32 = 2_615;
+pub(super) const PG_REWRITE: u32 = 2_618;
+pub(super) const PG_EXTENSION: u32 = 3_079;
 
 /// Clients assume that lower OIDs belong to built-in objects.
 const FIRST_BLOCK: u32 = 16_384;
@@ -55,12 +69,17 @@ pub(super) fn primary_key(table_id: u32) -> u32 {
     in_block(table_id, 2)
 }
 
+/// Returns the OID of the rule that holds the query of a view, which has no primary key.
+pub(super) fn rule(table_id: u32) -> u32 {
+    primary_key(table_id)
+}
+
 pub(super) fn index(index_id: u32) -> u32 {
     in_block(index_id, 3)
 }
 
-/// Returns the OID of a table's constraint, sequence or default; `ordinal` counts each kind from
-/// zero. As in PostgreSQL, objects that different system tables list may share an OID.
+/// Returns the OID of a part of a table. `ordinal` counts its sequences, the indexes of its schema,
+/// its defaults and its constraints, in this order.
 pub(super) fn part(table_id: u32, ordinal: usize) -> u32 {
     match u32::try_from(ordinal.saturating_add(4)) {
         Ok(offset @ ..BLOCK_LENGTH) => in_block(table_id, offset),

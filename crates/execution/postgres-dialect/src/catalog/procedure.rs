@@ -17,6 +17,16 @@ pub(super) struct Procedure {
     pub routine: Option<&'static Routine>,
 }
 
+/// The functions of users' types: the OID, the name, and the types of the arguments and the result.
+const OF_USER_TYPES: [(u32, &str, &[u32], u32); 6] = [
+    (2_597, "domain_in", &[2_275, 26, 23], 2_276),
+    (2_598, "domain_recv", &[2_281, 26, 23], 2_276),
+    (3_506, "enum_in", &[2_275, 26], 3_500),
+    (3_507, "enum_out", &[3_500], 2_275),
+    (3_532, "enum_recv", &[2_281, 26], 3_500),
+    (3_533, "enum_send", &[3_500], 17),
+];
+
 /// Ordered by OID.
 static PROCEDURES: LazyLock<Vec<Procedure>> = LazyLock::new(|| {
     let mut all = Vec::new();
@@ -30,6 +40,10 @@ static PROCEDURES: LazyLock<Vec<Procedure>> = LazyLock::new(|| {
             routine: None,
         });
     }
+    for (oid, name, arguments, result) in OF_USER_TYPES {
+        all.push(Procedure { oid, name, arguments: arguments.into(), result, routine: None });
+    }
+    all.sort_by_key(|procedure| procedure.oid);
     let mut functions: Vec<_> = routines::all().chain(super::routines::all()).collect();
     functions.retain(|routine| routine.name.starts_with(|first: char| first.is_ascii_lowercase()));
     functions.sort_by_key(|routine| routine.name);

@@ -5,8 +5,12 @@ use std::sync::Arc;
 
 use breccia_postgres_values::{Result, SqlState, quote_identifier};
 use breccia_schema::{Column, Object};
+use breccia_types::sql_name::TEMPORARY_PREFIX;
 
-use super::{IndexRelation, Sequence, SystemTable, TableColumn, UserTable, names, oids, types};
+use super::constraint::Constraint;
+use super::{
+    Catalog, IndexRelation, Sequence, SystemTable, TableColumn, UserTable, names, oids, role, types,
+};
 
 /// A schema with system tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,6 +92,16 @@ impl<'a> Relation<'a> {
         }
     }
 
+    /// Returns the name under which [`Catalog::stored_relation`]
+    /// finds the relation, unless it is a system table.
+    #[must_use]
+    pub fn stored_name(self) -> Option<String> {
+        match self {
+            Self::Table(table) => Some(table.name.clone()),
+            _ => Some(self.stored_table()?.sql_name().sibling(&self.name())),
+        }
+    }
+
     /// Returns the table that stores the relation's definition.
     #[must_use]
     pub fn stored_table(self) -> Option<&'a Arc<UserTable>> {
@@ -142,8 +156,33 @@ impl<'a> Relation<'a> {
         }
     }
 
+    /// Returns the letter in `relkind`.
+    pub(super) fn kind(self) -> &'static str {
+        match self {
+            Self::Index(_) => "i",
+            Self::Sequence(_) => "S",
+            _ if self.is_view() => "v",
+            Self::Table(table) if table.object().is_some() => "m",
+            _ => "r",
+        }
+    }
+
+    pub(super) fn owner(self) -> &'a str {
+        role::owner_of(self.stored_table().map(|table| &**table))
+    }
+
+    pub(super) fn is_temporary(self) -> bool {
+        self.schema().starts_with(TEMPORARY_PREFIX)
+    }
+
+    /// Whether the standard knows the relation as a table, which a materialized view is not.
     pub(super) fn is_table_or_view(self) -> bool {
-        matches!(self, Self::Table(_) | Self::System(_))
+        matches!(self.kind(), "r" | "v")
+    }
+
+    pub(super) fn constraints(self, catalog: &'a Catalog) -> Vec<Constraint<'a>> {
+        let Self::Table(table) = self else { return Vec::new() };
+        Constraint::all_of(table, catalog)
     }
 
     pub(super) fn has_indexes(self) -> bool {

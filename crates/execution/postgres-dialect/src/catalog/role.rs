@@ -1,33 +1,63 @@
 //! The roles that a user can see.
 
-use super::{Session, oids};
+use super::{Scope, UserTable, oids};
 
-/// The nominal owner of all objects, or the signed-in user. Other users are not disclosed.
-#[derive(Clone, Copy)]
-pub(super) struct Role<'a> {
+/// A user, or one of the two roles that own what no user does.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Role {
     pub oid: u32,
-    pub name: &'a str,
+    pub name: String,
 }
 
-/// Breccia's tables have no owners, but clients expect each to have one.
-pub(super) const OWNER: Role<'static> = Role { oid: oids::OWNER, name: "breccia" };
+/// The nominal owner of objects that were never given to a user. Clients expect each to have one.
+pub(super) const OWNER: &str = "breccia";
+/// The owner of the schema `public`.
+pub(super) const DATABASE_OWNER: &str = "pg_database_owner";
 
-impl<'a> Role<'a> {
-    pub(super) fn current(session: &'a dyn Session) -> Self {
-        let name = session.user();
-        if name == OWNER.name { OWNER } else { Self { oid: oids::USER, name } }
+/// Returns the OID of a role, which depends only on its name.
+pub(super) fn oid(name: &str) -> u32 {
+    match name {
+        OWNER => oids::OWNER,
+        DATABASE_OWNER => oids::DATABASE_OWNER,
+        _ => oids::of_name(name),
+    }
+}
+
+pub(super) fn owner_of(table: Option<&UserTable>) -> &str {
+    table.and_then(|table| table.schema.as_ref()?.owner.as_deref()).unwrap_or(OWNER)
+}
+
+impl Role {
+    /// Returns the roles, ordered by OID.
+    pub(super) fn all(scope: &Scope<'_>) -> Vec<Self> {
+        let mut all = Vec::new();
+        Self::find(scope, &mut |name| {
+            all.push(Self { oid: oid(name), name: name.to_owned() });
+            false
+        });
+        all.sort();
+        all.dedup();
+        all
     }
 
-    pub(super) fn all(session: &'a dyn Session) -> impl Iterator<Item = Self> {
-        let user = Some(Self::current(session)).filter(|user| user.oid != OWNER.oid);
-        [OWNER].into_iter().chain(user)
+    pub(super) fn named(scope: &Scope<'_>, name: &str) -> Option<Self> {
+        Self::find(scope, &mut |own| own == name)
     }
 
-    pub(super) fn named(session: &'a dyn Session, name: &str) -> Option<Self> {
-        Self::all(session).find(|role| role.name == name)
+    pub(super) fn with_oid(scope: &Scope<'_>, wanted: u32) -> Option<Self> {
+        Self::find(scope, &mut |name| oid(name) == wanted)
     }
 
-    pub(super) fn with_oid(session: &'a dyn Session, oid: u32) -> Option<Self> {
-        Self::all(session).find(|role| role.oid == oid)
+    fn find(scope: &Scope<'_>, test: &mut dyn FnMut(&str) -> bool) -> Option<Self> {
+        let mut found = |name: &str| test(name).then(|| Self { oid: oid(name), name: name.into() });
+        if let Some(role) =
+            [OWNER, DATABASE_OWNER, scope.session.user()].into_iter().find_map(&mut found)
+        {
+            return Some(role);
+        }
+        let users = scope.session.users();
+        let names = users.iter().flat_map(|user| user.groups.iter().chain([&user.name]));
+        let owners = scope.catalog.tables.iter().map(|table| owner_of(Some(table)));
+        names.map(String::as_str).chain(owners).find_map(found)
     }
 }

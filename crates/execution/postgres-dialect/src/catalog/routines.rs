@@ -3,9 +3,12 @@
 mod absent;
 mod connection;
 mod locks;
+mod numbers;
 mod objects;
 mod privileges;
 mod pure;
+pub(crate) mod sequences;
+mod sizes;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -65,13 +68,22 @@ static BY_NAME: LazyLock<BTreeMap<&str, Entry>> = LazyLock::new(|| {
         locks::FUNCTIONS,
         objects::FUNCTIONS,
         privileges::FUNCTIONS,
+        sizes::FUNCTIONS,
+        sequences::FUNCTIONS,
     ];
     for &Function { template, overloads, implementation } in lists.into_iter().flatten() {
         let routines =
             overloads.iter().map(|&arguments| Routine { arguments, ..template }).collect();
         by_name.insert(template.name, Entry { routines, implementation: Some(implementation) });
     }
-    for routine in absent::ROUTINES.iter().chain(pure::ROUTINES).chain(crate::own::routines()) {
+    for routine in absent::ROUTINES
+        .iter()
+        .chain(pure::ROUTINES)
+        .chain(numbers::ROUTINES)
+        .chain(super::extension::ROUTINES)
+        .chain(crate::analyze::ENUM_COMPARISONS)
+        .chain(crate::own::routines())
+    {
         by_name.entry(routine.name).or_default().routines.push(*routine);
     }
     by_name

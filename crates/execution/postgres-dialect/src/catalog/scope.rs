@@ -1,11 +1,12 @@
 //! The catalog, the session and the context in which one statement runs.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use breccia_postgres_values::{Call, Context, Result, Routine, Type, Value};
+use breccia_postgres_values::{Call, Context, Error, Result, Routine, SqlState, Type, Value};
 use breccia_types::redis::Database;
-use breccia_types::sql_name::{PUBLIC, SqlName};
+use breccia_types::sql_name::{DEFAULT_DATABASE, PUBLIC, SqlName, TEMPORARY_PREFIX};
 
 use super::{
     Catalog, Entry, INTERNAL_SCHEMA, Relation, Schema, Session, SystemRow, SystemTable, UserTable,
@@ -64,6 +65,15 @@ impl<'a> Scope<'a> {
         }
     }
 
+    /// Fails if `schema` is the temporary schema of another connection.
+    pub(crate) fn check_not_foreign(&self, schema: &str) -> Result<()> {
+        if schema.starts_with(TEMPORARY_PREFIX) && Some(schema) != self.session.temporary_schema() {
+            let message = "cannot access temporary tables of other sessions";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(())
+    }
+
     /// Returns the stored name of an object in the connection's database.
     pub(crate) fn stored_name(&self, schema: &str, name: &str) -> String {
         let database = self.session.stored_database();
@@ -80,7 +90,12 @@ impl<'a> Scope<'a> {
         if schema == INTERNAL_SCHEMA {
             return self.relation_in(PUBLIC, name).filter(|found| found.schema() == schema);
         }
-        self.catalog.stored_relation(&self.stored_name(schema, name))
+        let found = self.catalog.stored_relation(&self.stored_name(schema, name));
+        // PostgreSQL has this view in the schema of its extension.
+        if found.is_none() && (schema, name) == (PUBLIC, "pg_stat_statements") {
+            return self.relation_in(Schema::Catalog.name(), name);
+        }
+        found
     }
 
     /// Returns the relation of the connection's database that has this OID.
@@ -154,7 +169,10 @@ impl<'a> Scope<'a> {
             if name == TEMPORARY {
                 name = self.session.temporary_schema().unwrap_or_default().into();
             }
-            if self.has_schema(&name) && !path.contains(&name) {
+            if self.has_schema(&name)
+                && self.check_not_foreign(&name).is_ok()
+                && !path.contains(&name)
+            {
                 path.push(name);
             }
         }
@@ -177,6 +195,32 @@ impl<'a> Scope<'a> {
         let found = self.find_relation(None, &relation.name());
         found
             .is_some_and(|found| found.oid() == relation.oid() && found.schema() != INTERNAL_SCHEMA)
+    }
+
+    pub(super) fn is_type_visible(&self, own: &UserTable) -> bool {
+        let name = own.bare_name();
+        super::types::parse(&name).is_none()
+            && self.find_type(None, &name).is_some_and(|found| found.id == own.id)
+    }
+
+    /// Returns the enum or the domain that has this OID, or whose array type has.
+    pub(super) fn type_with_oid(&self, oid: u32) -> Option<&'a Arc<UserTable>> {
+        self.catalog.types.get(&(oid & !1)).filter(|own| self.has_object(own))
+    }
+
+    /// Returns the OID of a database, by the name with which a client can open it.
+    pub(super) fn database_oid(&self, name: &str) -> Option<u32> {
+        match name {
+            DEFAULT_DATABASE => Some(oids::DATABASE),
+            "postgres" => Some(oids::DATABASE_ALIAS),
+            _ => self.catalog.has_database(name).then(|| oids::of_name(name)),
+        }
+    }
+
+    /// Returns the names of the databases, including the one by which the connection was opened.
+    pub(super) fn databases(&self) -> BTreeSet<&'a str> {
+        let own = self.catalog.databases.keys().map(String::as_str);
+        own.chain([DEFAULT_DATABASE, self.session.database()]).collect()
     }
 
     /// Returns the rows of a system table. Each `SystemRow` is an `Arc<[Value]>`.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use breccia_postgres_values::{Type, quote_identifier};
+use breccia_postgres_values::Type;
 use breccia_schema::{Column, Identity, IdentityKind};
 
 use super::{Catalog, Relation, UserTable, oids};
@@ -72,17 +72,20 @@ impl Sequence {
     }
 }
 
-/// Returns the default of a table's column as PostgreSQL shows it.
-pub(super) fn shown_default(
+/// Returns the stored text of a column's default or generation, or the one that it would have in
+/// PostgreSQL.
+pub(super) fn stored_default(
     catalog: &Catalog,
     table: Relation<'_>,
     column: &Column,
 ) -> Option<String> {
     if column.identity.is_none() {
-        return column.default.as_ref().map(|default| default.sql.clone());
+        let generation = column.generation.as_ref().map(|it| &it.formula.sql);
+        return column.default.as_ref().map(|default| &default.sql).or(generation).cloned();
     }
     let sequence = Sequence::of(catalog, table, &column.name).filter(|it| it.is_serial)?;
-    Some(format!("nextval('{}'::regclass)", quote_identifier(&sequence.name).replace('\'', "''")))
+    let name = Relation::Sequence(sequence).qualified_name();
+    Some(format!("nextval('{}'::regclass)", name.replace('\'', "''")))
 }
 
 /// Returns the greatest value of an identity with this type.

@@ -6,9 +6,16 @@ use breccia_postgres_values::Type;
 
 use super::{Schema, TableColumn, definitions};
 
+/// The view of an extension, with the columns that Breccia can fill or that tools expect.
+const STATEMENTS: &str = "16000 pg_catalog.pg_stat_statements v userid:oid dbid:oid toplevel:bool \
+    queryid:int8 query:text plans:int8 total_plan_time:float8 calls:int8 total_exec_time:float8 \
+    min_exec_time:float8 max_exec_time:float8 mean_exec_time:float8 stddev_exec_time:float8 \
+    rows:int8 shared_blks_hit:int8 shared_blks_read:int8 stats_since:timestamptz";
+
 /// Ordered by OID.
-static TABLES: LazyLock<Vec<SystemTable>> =
-    LazyLock::new(|| definitions::lines("relation").filter_map(SystemTable::parse).collect());
+static TABLES: LazyLock<Vec<SystemTable>> = LazyLock::new(|| {
+    definitions::lines("relation").chain([STATEMENTS]).filter_map(SystemTable::parse).collect()
+});
 
 /// A table or view of PostgreSQL 18's catalog. [`Scope::rows`](super::Scope::rows) reads it.
 #[derive(Debug)]

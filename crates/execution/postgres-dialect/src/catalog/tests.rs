@@ -109,7 +109,7 @@ fn every_column_can_be_selected_and_holds_values_of_its_type() {
     let catalog = &catalog(&["t"]);
     let context = &Context::default();
     let scope = Scope { catalog, session: &ANN, context };
-    assert_eq!(SystemTable::all().len(), 213);
+    assert_eq!(SystemTable::all().len(), 214);
     for table in SystemTable::all() {
         let names: Vec<_> =
             table.columns.iter().map(|column| format!("t.{}", column.name)).collect();
@@ -152,10 +152,10 @@ fn a_lookup_finds_the_same_rows_as_a_scan() {
 /// crate#12586
 #[test]
 fn a_quoted_name_cast_to_regclass_equals_its_oid() {
-    let catalog = catalog(&["Mixed", "mixed", "a.b", "say \"hi\"", "select", "12", "redis:0"]);
+    let catalog = catalog(&["Mixed", "mixed", "a.b", "say@20@22hi@22", "select", "@312"]);
     let sql = "select oid::regclass from pg_class where relnamespace = 2200 and relkind = 'r'
         and oid = quote_ident(relname)::regclass and oid = format('public.%I', relname)::regclass";
-    let expected = r#""Mixed" mixed "a.b" "say ""hi""" "select" "12" "redis:0""#;
+    let expected = r#""Mixed" mixed "a.b" "say ""hi""" "select" "12""#;
     assert_eq!(ANN.query(&catalog, sql).join(" "), expected);
 }
 
@@ -228,6 +228,31 @@ fn writing_privileges_follow_the_permissions() {
     assert_eq!(ANN.query(&catalog(&["t"]), sql), ["t|f|f"]);
     let sql = "select has_table_privilege('t', 'insert'), has_table_privilege('t', 'truncate')";
     assert_eq!(Client { user: "writer", ..ANN }.query(&catalog(&["t"]), sql), ["t|f"]);
+}
+
+#[test]
+fn the_tables_of_redis_are_found_but_belong_to_no_application() {
+    let sql =
+        r#"select '"redis:0"'::regclass, count(*) from pg_tables where schemaname = 'public'"#;
+    assert_eq!(ANN.query(&catalog(&["redis:0"]), sql), [r#"pg_breccia."redis:0"|0"#]);
+}
+
+#[test]
+fn a_connection_sees_only_the_relations_of_its_database() {
+    let catalog = catalog(&["t", "ann~t", "shop~public~t"]);
+    let sql = "select 't'::regclass::oid, 16448::regclass, count(*) from pg_stat_user_tables";
+    let client = Client { search_path: r#""$user", public"#, ..ANN };
+    assert_eq!(client.query(&catalog, sql), ["16512|public.t|2"]);
+    assert_eq!(Client { database: "shop", ..client }.query(&catalog, sql), ["16576|16448|1"]);
+}
+
+#[test]
+fn the_parts_of_a_wide_table_have_distinct_oids() {
+    let column =
+        |at| TableColumn { is_nullable: false, ..TableColumn::new(&format!("c{at}"), Type::INT4) };
+    let wide = UserTable { columns: (0..1_600).map(column).collect(), ..(*table(1, "t")).clone() };
+    let sql = "select count(distinct oid), pg_get_constraintdef(max(oid)) from pg_constraint";
+    assert_eq!(ANN.query(&Catalog::new(vec![wide.into()]), sql), ["1600|NOT NULL c1599"]);
 }
 
 #[test]

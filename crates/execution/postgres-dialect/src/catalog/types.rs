@@ -5,9 +5,19 @@
 
 use std::sync::LazyLock;
 
-use breccia_postgres_values::{Modifier, Type};
+use breccia_postgres_values::{Modifier, Type, quote_identifier};
+use breccia_schema::Column;
 
-use super::{definitions, names, oids};
+use super::{Scope, definitions, names, oids};
+
+const ANY_ENUM: u32 = 3_500;
+
+/// The operator classes that are not the default of their type: the OID, the name and the type.
+pub(super) const PATTERN_CLASSES: [(u32, &str, Type); 3] = [
+    (4_217, "text_pattern_ops", Type::TEXT),
+    (4_218, "varchar_pattern_ops", Type::TEXT),
+    (4_219, "bpchar_pattern_ops", Type::BPCHAR),
+];
 
 pub(super) struct TypeEntry {
     pub oid: u32,
@@ -16,6 +26,8 @@ pub(super) struct TypeEntry {
     pub alignment: &'static str,
     pub storage: &'static str,
     pub collation: u32,
+    /// The functions that write a value as text and in binary.
+    pub writers: [u32; 2],
     /// The default operator class of a B-tree, or zero.
     operator_class: u32,
     element: u32,
@@ -31,6 +43,7 @@ static TYPES: LazyLock<Vec<TypeEntry>> = LazyLock::new(|| {
         alignment: row.text("typalign").unwrap_or_default(),
         storage: row.text("typstorage").unwrap_or_default(),
         collation: row.oid("typcollation"),
+        writers: [row.oid("typoutput"), row.oid("typsend")],
         operator_class: oids::INVALID,
         element: row.oid("typelem"),
         array: row.oid("typarray"),
@@ -49,6 +62,42 @@ pub(super) fn with_oid(oid: u32) -> Option<&'static TypeEntry> {
     TYPES.get(TYPES.binary_search_by_key(&oid, |entry| entry.oid).ok()?)
 }
 
+/// Returns the entry whose storage a type has.
+pub(super) fn like(ty: Type) -> Option<&'static TypeEntry> {
+    let model =
+        if ty.enumeration().is_some() { Type { scalar: Type::OID.scalar, ..ty } } else { ty };
+    with_oid(model.oid())
+}
+
+/// Returns the OID of a column's domain, if it has one.
+pub(super) fn domain_oid(scope: &Scope<'_>, column: Option<&Column>) -> Option<u32> {
+    scope.catalog.table(&column?.domain.as_ref()?.name)?.type_oid()
+}
+
+/// Like [`format`], but also knows the types of users.
+pub(super) fn format_in(scope: &Scope<'_>, oid: u32, modifier: Option<Modifier>) -> Option<String> {
+    let Some(own) = scope.type_with_oid(oid) else { return format(oid, modifier) };
+    let name = own.sql_name();
+    let brackets = if own.type_oid() == Some(oid) { "" } else { "[]" };
+    let bare = format!("{}{brackets}", quote_identifier(&name.name));
+    Some(if scope.is_type_visible(own) {
+        bare
+    } else {
+        format!("{}.{bare}", quote_identifier(&name.schema))
+    })
+}
+
+/// Like [`parse`], but also knows the types of users.
+pub(super) fn parse_in(scope: &Scope<'_>, text: &str) -> Option<u32> {
+    parse(text).or_else(|| {
+        let scalar = text.trim_end().strip_suffix("[]");
+        let mut parts = names::split(scalar.unwrap_or(text), '.')?;
+        let name = parts.pop()?;
+        let own = scope.find_type(parts.last().map(String::as_str), &name)?;
+        Some(own.type_oid()? + u32::from(scalar.is_some()))
+    })
+}
+
 pub(super) fn collation(ty: Type) -> u32 {
     with_oid(ty.oid()).map_or(oids::INVALID, |entry| entry.collation)
 }
@@ -59,7 +108,8 @@ pub(super) fn operator_class(ty: Type) -> u32 {
         _ if ty.is_array => Type::ANY_ARRAY,
         _ => ty,
     };
-    with_oid(indexed.oid()).map_or(oids::INVALID, |entry| entry.operator_class)
+    with_oid(if indexed.is_enum() { ANY_ENUM } else { indexed.oid() })
+        .map_or(oids::INVALID, |entry| entry.operator_class)
 }
 
 /// Returns the name of a type in SQL.

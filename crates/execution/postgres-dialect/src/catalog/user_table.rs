@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use breccia_postgres_values::{Modifier, Type};
-use breccia_schema::{Check, Column, Key, Object, Schema, SqlIndex, Unique};
+use breccia_schema::{Check, Column, ColumnId, Key, Object, Schema, SqlIndex, Unique};
 use breccia_types::Partition;
 use breccia_types::index::Index;
 use breccia_types::redis::Database;
@@ -124,14 +124,45 @@ impl UserTable {
     }
 
     pub(crate) fn unique_positions(&self, unique: &Unique) -> Vec<usize> {
-        unique.columns.iter().filter_map(|id| self.schema.as_ref()?.position_of(*id)).collect()
+        self.positions(&unique.columns)
     }
 
     /// Returns the OID of an index of the schema. Unique ones follow the table's sequences, and the
     /// others follow those.
     pub(super) fn unique_oid(&self, ordinal: usize) -> u32 {
-        let sequences = self.typed_columns().iter().filter(|it| it.identity.is_some()).count();
-        oids::part(self.id, sequences + ordinal)
+        oids::part(self.id, self.sequence_count() + ordinal)
+    }
+
+    /// Returns the OID of the default or the generation of the column at a position.
+    pub(super) fn default_oid(&self, position: usize) -> u32 {
+        self.unique_oid(self.first_default() + self.defaults_before(position))
+    }
+
+    /// Returns the ordinal of the first constraint among the table's parts.
+    pub(super) fn constraint_ordinal(&self) -> usize {
+        self.sequence_count() + self.first_default() + self.defaults_before(usize::MAX)
+    }
+
+    fn sequence_count(&self) -> usize {
+        self.typed_columns().iter().filter(|column| column.identity.is_some()).count()
+    }
+
+    fn first_default(&self) -> usize {
+        self.uniques().len() + self.sql_indexes().len()
+    }
+
+    fn defaults_before(&self, position: usize) -> usize {
+        let has_default =
+            |it: &&Column| it.default.is_some() || it.generation.is_some() || it.identity.is_some();
+        self.typed_columns().iter().take(position).filter(has_default).count()
+    }
+
+    pub(super) fn positions(&self, columns: &[ColumnId]) -> Vec<usize> {
+        columns.iter().filter_map(|id| self.schema.as_ref()?.position_of(*id)).collect()
+    }
+
+    pub(super) fn names_at(&self, positions: &[usize]) -> Vec<&str> {
+        positions.iter().filter_map(|at| Some(self.columns.get(*at)?.name.as_str())).collect()
     }
 
     /// Returns the secondary indexes, except those that serve the lookups of unique constraints.

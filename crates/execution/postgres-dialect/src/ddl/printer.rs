@@ -1,12 +1,14 @@
 //! Writes a typed expression as SQL, in the style of `pg_get_expr`.
 //!
-//! The text spells out every cast, so it keeps its meaning in any connection. Only the text for a
+//! The text spells out every cast and the schemas of users' types, so it keeps its meaning in any
+//! connection. Only the text for a
 //! plan omits the types of constants, and the ends of long lists.
 
 use breccia_postgres_values::{Context, Error, Modifier, Result, Type, Value};
 use breccia_postgres_values::{quote_identifier, text};
 
-use crate::analyze::TRY_CAST;
+use crate::analyze::{DOMAIN_CAST, TRY_CAST};
+use crate::catalog::is_of_extension;
 use crate::explain::ITEMS_MAX;
 use crate::syntax::too_complex;
 use crate::tree::{ColumnId, Expr, ExprKind, When};
@@ -89,13 +91,7 @@ impl Printer<'_> {
             ExprKind::Constant(Value::Array(_)) if self.is_plan() => self.items(expr)?,
             ExprKind::Constant(value) => self.constant(value, expr.ty)?,
             ExprKind::Column(_) | ExprKind::Subquery(_) => self.name(expr)?,
-            ExprKind::Call { routine, arguments } if routine.name == TRY_CAST.name => {
-                let operand = list(arguments.get(..1).unwrap_or_default())?;
-                format!("TRY_CAST({operand} AS {})", expr.ty.format(expr.modifier))
-            }
-            ExprKind::Call { routine, arguments } => {
-                self.call(routine.name, arguments, Strength::of(expr))?
-            }
+            ExprKind::Call { routine, arguments } => self.routine(expr, routine.name, arguments)?,
             ExprKind::Cast(operand) => self.cast(&atom(operand)?, expr.ty, expr.modifier),
             ExprKind::And(operands) => self.join(operands, " AND ", Strength::And)?,
             ExprKind::Or(operands) => self.join(operands, " OR ", Strength::Or)?,
@@ -123,7 +119,7 @@ impl Printer<'_> {
                 format!("{} {} {quantifier} ({})", atom(left)?, operator.name, self.items(array)?)
             }
             ExprKind::Array(items) if items.is_empty() => {
-                format!("ARRAY[]::{}", expr.ty.format(Modifier::NONE))
+                format!("ARRAY[]::{}", self.type_name(expr.ty, Modifier::NONE))
             }
             ExprKind::Array(items) => format!("ARRAY[{}]", list(items)?),
             ExprKind::Subscript { array, index } => {
@@ -177,7 +173,11 @@ impl Printer<'_> {
                 return Err(too_complex());
             }
             text.push_str(if text.is_empty() { "" } else { separator });
-            text.push_str(&self.operand(operand, required)?);
+            let is_enclosed =
+                separator != ", " && matches!(operand.kind, ExprKind::Quantified { .. });
+            text.push_str(
+                &self.operand(operand, if is_enclosed { Strength::Atom } else { required })?,
+            );
         }
         Ok(text)
     }
@@ -207,12 +207,40 @@ impl Printer<'_> {
         Ok(if ty == Type::UNKNOWN || self.is_plan() {
             literal
         } else {
-            format!("{literal}::{}", ty.format(Modifier::NONE))
+            format!("{literal}::{}", self.type_name(ty, Modifier::NONE))
         })
     }
 
     fn cast(&self, operand: &str, ty: Type, modifier: Modifier) -> String {
-        let ty = ty.format(modifier);
+        self.cast_to(operand, &self.type_name(ty, modifier))
+    }
+
+    fn routine(&self, expr: &Expr, name: &str, arguments: &[Expr]) -> Result<String> {
+        Ok(match arguments {
+            [operand, _] if name == TRY_CAST.name => {
+                let ty = self.type_name(expr.ty, expr.modifier);
+                format!("TRY_CAST({} AS {ty})", self.print(operand)?)
+            }
+            [operand, Expr { kind: ExprKind::Constant(domain), .. }, _]
+                if name == DOMAIN_CAST.name =>
+            {
+                self.cast_to(&self.operand(operand, Strength::Atom)?, domain.text()?)
+            }
+            _ if is_of_extension(name) && !self.is_plan() => {
+                format!("public.{}", self.call(name, arguments, Strength::Atom)?)
+            }
+            _ => self.call(name, arguments, Strength::of(expr))?,
+        })
+    }
+
+    fn type_name(&self, ty: Type, modifier: Modifier) -> String {
+        match ty.enumeration().filter(|_| !self.is_plan()) {
+            Some(own) => format!("{}.{}", quote_identifier(&own.schema), ty.format(modifier)),
+            None => ty.format(modifier),
+        }
+    }
+
+    fn cast_to(&self, operand: &str, ty: &str) -> String {
         if self.is_pretty || self.is_plan() {
             format!("{operand}::{ty}")
         } else {

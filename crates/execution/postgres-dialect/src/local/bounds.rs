@@ -191,12 +191,17 @@ pub(super) struct Inputs {
 impl Test<'_> {
     /// Returns what the test implies for other columns, which equal some of its own.
     pub(super) fn renamed(&self, rename: &dyn Fn(Column) -> Option<Column>) -> Option<Self> {
+        self.mapped(&|column, _| rename(column))
+    }
+
+    /// Like [`Test::renamed`], for a replacement that depends on the bound.
+    pub(super) fn mapped(&self, map: &dyn Fn(Column, Bound<'_>) -> Option<Column>) -> Option<Self> {
         match self {
-            Self::All(parts) => all(parts.iter().filter_map(|part| part.renamed(rename))),
+            Self::All(parts) => all(parts.iter().filter_map(|part| part.mapped(map))),
             Self::Any(parts) => {
-                parts.iter().map(|part| part.renamed(rename)).collect::<Option<_>>().map(Self::Any)
+                parts.iter().map(|part| part.mapped(map)).collect::<Option<_>>().map(Self::Any)
             }
-            Self::Column(column, bound) => Some(Self::Column(rename(*column)?, *bound)),
+            Self::Column(column, bound) => Some(Self::Column(map(*column, *bound)?, *bound)),
             Self::Holds(_) => Some(self.clone()),
         }
     }

@@ -52,7 +52,7 @@ impl Choice {
     pub(super) fn new(table: &UserTable, columns: &[Column], demand: &Demand<'_>) -> Self {
         let chooser = Chooser { columns, tests: &demand.tests, top: demand.top.as_ref() };
         let keys = [table.primary_key(), Vec::from_iter(table.position(UserTable::KEY))];
-        let uniques = table.uniques().iter().enumerate();
+        let uniques = table.uniques().iter().enumerate().filter(|(_, it)| it.is_on_columns());
         let uniques =
             uniques.map(|(at, unique)| (Path::Unique(at), table.unique_positions(unique)));
         let mut identifying = keys.iter().map(|key| (Path::Key, key.clone())).chain(uniques);

@@ -80,7 +80,13 @@ fn stored_part<'q>(columns: &[Column], demand: &Demand<'q>) -> Demand<'q> {
         let stored = columns.iter().find(|it| it.id == column.id).copied();
         stored.filter(|it| Form::stored(*it).is_comparable())
     };
-    let mut tests: Vec<_> = demand.tests.iter().filter_map(|it| it.renamed(&comparable)).collect();
+    // A shard sees the label of an enum, which has its equality but not its order.
+    let testable = |column: Column, bound: Bound<'_>| match bound {
+        Bound::Compare("<" | "<=" | ">" | ">=", _) => comparable(column),
+        _ if column.ty.is_enum() => columns.iter().find(|it| it.id == column.id).copied(),
+        _ => comparable(column),
+    };
+    let mut tests: Vec<_> = demand.tests.iter().filter_map(|it| it.mapped(&testable)).collect();
     tests.dedup_by(|later, earlier| is_same_equality(later, earlier));
     Demand { tests, top: demand.top.as_ref().and_then(|top| top.renamed(&comparable)) }
 }

@@ -159,12 +159,12 @@ impl Native<'_> {
 
     fn comparison(self, left: &Expr, operator: &'static str, right: &Expr) -> Option<Term> {
         let left = if constant(right).is_some() { without_widening(left) } else { left };
-        let own = self.comparable(left)?;
+        let own = self.comparable(left, operator)?;
         let test = Test { operand: left.ty, operator, constant: right.ty };
         if let Some(value) = constant(right).and_then(|value| self.adapted(test, value, own.form)) {
             return Some(own.term.infix(operator, value));
         }
-        let other = self.comparable(right)?;
+        let other = self.comparable(right, operator)?;
         let are_alike = match own.form {
             Form::Timestamp => left.ty == right.ty,
             // Decimals that can be subtracted have a common type.
@@ -174,8 +174,13 @@ impl Native<'_> {
     }
 
     /// Translates an operand of a comparison, for which the padding of a string does not matter.
-    fn comparable(self, operand: &Expr) -> Option<Typed> {
+    fn comparable(self, operand: &Expr, operator: &str) -> Option<Typed> {
         let value = self.expr(operand)?;
+        // A stored label has the equality of its enum, but not its order.
+        if operand.ty.is_enum() && value.form == Form::Document {
+            let is_equality = !matches!(operator, "<" | "<=" | ">" | ">=");
+            return is_equality.then_some(Typed { form: Form::Text, ..value });
+        }
         let value = self.translator.unpadded.get(&value.term).cloned().unwrap_or(value);
         value.form.is_comparable().then_some(value)
     }
@@ -197,7 +202,7 @@ impl Native<'_> {
             return literal(&Value::Bool(operator != "in"), Form::Bool).map(Term::Literal);
         }
         let left = without_widening(left);
-        let own = self.comparable(left)?;
+        let own = self.comparable(left, operator)?;
         let test = Test { operand: left.ty, operator, constant: array.ty.element()? };
         let mut operands = vec![own.term];
         let mut weight = 0;

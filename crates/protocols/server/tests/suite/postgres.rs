@@ -1,6 +1,8 @@
 //! The state that a PostgreSQL connection has on a real node, and a client that shows it as text.
 
+mod catalog;
 mod databases;
+mod definitions;
 mod foreign_keys;
 mod roles;
 mod sequences;

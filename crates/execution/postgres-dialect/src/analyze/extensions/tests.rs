@@ -65,7 +65,7 @@ fn a_question_mark_is_a_parameter_where_an_operand_is_expected() {
 #[test]
 fn a_list_that_is_parsed_twice_keeps_the_numbers_of_its_placeholders() {
     let tokens = crate::syntax::tokenize("insert into t values (?), (?) limit ?").unwrap();
-    assert_eq!(WriteSyntax::from_tokens(&tokens).unwrap().0.with.placeholders, 3);
+    assert_eq!(WriteSyntax::from_tokens(&tokens).unwrap().placeholders, 3);
 }
 
 #[test]

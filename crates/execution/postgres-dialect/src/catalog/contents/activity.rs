@@ -6,9 +6,8 @@ use breccia_postgres_values::{Result, Timestamp, meter};
 use breccia_types::connection::{Connection, ConnectionState};
 use breccia_types::lock::{Lock, LockKind, LockMode};
 
-use crate::catalog::role::Role;
 use crate::catalog::rows::Builder;
-use crate::catalog::{Scope, oids};
+use crate::catalog::{Scope, role};
 
 pub(super) fn fill(scope: &Scope<'_>, rows: &mut Builder<'_>) -> Result<()> {
     let connections = scope.session.connections()?;
@@ -51,7 +50,9 @@ pub(super) fn locks(scope: &Scope<'_>, pid: Option<i64>, rows: &mut Builder<'_>)
         if lock.key.kind == LockKind::Transaction {
             rows.set("transactionid", low);
         } else {
-            rows.set("database", oids::DATABASE).set("classid", high).set("objid", low);
+            rows.set("database", scope.database_oid(scope.session.database()))
+                .set("classid", high)
+                .set("objid", low);
             rows.set("objsubid", 1 + i32::from(lock.key.kind == LockKind::Pair));
         }
         rows.set("mode", if lock.mode == LockMode::Shared { "ShareLock" } else { "ExclusiveLock" });
@@ -76,10 +77,11 @@ fn describe(
     awaited: Option<&Lock>,
     rows: &mut Builder<'_>,
 ) {
-    let role = Role::named(scope.session, &connection.user);
-    rows.row().set("datid", oids::DATABASE).set("datname", connection.database.as_str());
+    rows.row()
+        .set("datid", scope.database_oid(&connection.database))
+        .set("datname", connection.database.as_str());
     rows.set("pid", connection.process_id).set("backend_type", "client backend");
-    rows.set("usesysid", role.map(|role| role.oid)).set("usename", connection.user.as_str());
+    rows.set("usesysid", role::oid(&connection.user)).set("usename", connection.user.as_str());
     rows.set("application_name", connection.application.as_str());
     rows.set("client_addr", connection.client.ip().to_canonical().to_string());
     rows.set("client_port", i32::from(connection.client.port()));

@@ -1,26 +1,17 @@
-//! The rows that describe schemas, types, functions and other built-in objects.
+//! The rows that describe types, functions and other built-in objects.
 
 use breccia_postgres_values::{Type, Value};
 
 use crate::catalog::procedure::Procedure;
-use crate::catalog::role::OWNER;
 use crate::catalog::rows::{Builder, array, count};
-use crate::catalog::{Schema, Scope, definitions, names, oids};
-
-pub(super) fn schemas(scope: &Scope<'_>, rows: &mut Builder<'_>) {
-    for (name, oid) in scope.schemas() {
-        rows.row().set("oid", oid).set_all(&["nspname", "schema_name"], name);
-        rows.set("nspowner", OWNER.oid).set("schema_owner", OWNER.name);
-        rows.set("catalog_name", scope.session.database());
-    }
-}
+use crate::catalog::{Schema, Scope, definitions, names, oids, types};
 
 /// Fills a table from its section of the generated definitions.
 pub(super) fn generated(scope: &Scope<'_>, rows: &mut Builder<'_>) {
     let table = rows.table;
     for definition in definitions::rows(table.name) {
         // The definitions omit these columns, because they are equal for all types.
-        rows.row().set("typnamespace", Schema::Catalog.oid()).set("typowner", OWNER.oid);
+        rows.row().set("typnamespace", Schema::Catalog.oid()).set("typowner", oids::OWNER);
         rows.set("typisdefined", true).set("typdelim", ",").set("typtypmod", -1);
         for column in &table.columns {
             let Some(text) = definition.text(&column.name) else { continue };
@@ -35,11 +26,20 @@ pub(super) fn generated(scope: &Scope<'_>, rows: &mut Builder<'_>) {
     }
 }
 
+pub(super) fn operator_classes(scope: &Scope<'_>, rows: &mut Builder<'_>) {
+    generated(scope, rows);
+    for (oid, name, ty) in types::PATTERN_CLASSES {
+        rows.row().set("oid", oid).set("opcname", name).set("opcintype", ty.oid());
+        rows.set("opcmethod", oids::BTREE).set("opcnamespace", Schema::Catalog.oid());
+        rows.set("opcowner", oids::OWNER);
+    }
+}
+
 pub(super) fn procedures(_: &Scope<'_>, rows: &mut Builder<'_>) {
     for procedure in Procedure::all() {
         let is_volatile = procedure.routine.is_some_and(|routine| routine.is_volatile);
         rows.row().set("oid", procedure.oid).set_all(&["proname", "prosrc"], procedure.name);
-        rows.set("pronamespace", Schema::Catalog.oid()).set("proowner", OWNER.oid);
+        rows.set("pronamespace", Schema::Catalog.oid()).set("proowner", oids::OWNER);
         rows.set("prolang", oids::INTERNAL_LANGUAGE).set("prokind", procedure.kind());
         rows.set("proisstrict", procedure.routine.is_none_or(|routine| routine.is_strict));
         // A routine does not record whether it reads a setting, so none is declared immutable.

@@ -8,14 +8,8 @@ use super::{AN_OID, AN_OID_AND_FLAG, Function, NO_ARGUMENTS, Overloads, function
 
 const A_RELATION: Overloads = &[&[P::REGCLASS]];
 const AN_OID_OR_NAME: Overloads = &[&[P::OID], &[P::NAME]];
-const A_VIEW: Overloads =
-    &[&[P::OID], &[P::OID, P::BOOL], &[P::OID, P::INT4], &[P::TEXT], &[P::TEXT, P::BOOL]];
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    null("obj_description", &[&[P::OID], &[P::OID, P::NAME]], P::TEXT),
-    null("shobj_description", &[&[P::OID, P::NAME]], P::TEXT),
-    null("col_description", &[&[P::OID, P::INT4]], P::TEXT),
-    null("pg_get_viewdef", A_VIEW, P::TEXT),
     null("pg_get_ruledef", AN_OID_AND_FLAG, P::TEXT),
     null("pg_get_triggerdef", AN_OID_AND_FLAG, P::TEXT),
     null("pg_get_partkeydef", AN_OID, P::TEXT),
@@ -33,22 +27,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
     null("pg_ts_dict_is_visible", AN_OID, P::BOOL),
     null("pg_ts_parser_is_visible", AN_OID, P::BOOL),
     null("pg_ts_template_is_visible", AN_OID, P::BOOL),
-    null("pg_relation_size", &[&[P::REGCLASS], &[P::REGCLASS, P::TEXT]], P::INT8),
-    null("pg_table_size", A_RELATION, P::INT8),
-    null("pg_indexes_size", A_RELATION, P::INT8),
-    null("pg_total_relation_size", A_RELATION, P::INT8),
-    null("pg_database_size", AN_OID_OR_NAME, P::INT8),
     null("pg_tablespace_size", AN_OID_OR_NAME, P::INT8),
     null("pg_stat_get_numscans", AN_OID, P::INT8),
-    null("pg_stat_get_live_tuples", AN_OID, P::INT8),
     null("inet_client_addr", NO_ARGUMENTS, P::INET),
     null("inet_client_port", NO_ARGUMENTS, P::INT4),
     null("inet_server_addr", NO_ARGUMENTS, P::INET),
     null("inet_server_port", NO_ARGUMENTS, P::INT4),
     null("system_user", NO_ARGUMENTS, P::TEXT),
     function("pg_tablespace_location", AN_OID, P::TEXT, |_, _| Ok("".into())),
-    function("pg_my_temp_schema", NO_ARGUMENTS, P::OID, |_, _| Ok(Value::Int(0))),
-    function("pg_is_other_temp_schema", AN_OID, P::BOOL, |_, _| Ok(false.into())),
     function("pg_is_in_recovery", NO_ARGUMENTS, P::BOOL, |_, _| Ok(false.into())),
 ];
 
@@ -61,11 +47,6 @@ pub(super) const ROUTINES: &[Routine] = &[
         ("parentrelid", P::REGCLASS),
         ("isleaf", P::BOOL),
         ("level", P::INT4),
-    ]),
-    Routine::set("pg_available_extensions", &[], P::RECORD, no_rows).with_fields(&[
-        ("name", P::NAME),
-        ("default_version", P::TEXT),
-        ("comment", P::TEXT),
     ]),
 ];
 

@@ -47,6 +47,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .volatile(),
     function("pg_terminate_backend", &[&[P::INT4], &[P::INT4, P::INT8]], P::BOOL, terminate)
         .volatile(),
+    function("pg_stat_statements_reset", NO_ARGUMENTS, P::Exact(Type::TIMESTAMPTZ), |scope, _| {
+        scope.session.reset_statement_statistics().map(|()| scope.context.statement_time.into())
+    })
+    .volatile(),
     function("pg_sleep", &[&[P::FLOAT8]], P::VOID, sleep).volatile(),
 ];
 

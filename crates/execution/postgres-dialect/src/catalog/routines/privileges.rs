@@ -3,12 +3,16 @@
 //! A catalog holds only the tables that the user may read, so the user has the reading privileges
 //! on every object that exists. The session knows the others.
 
+use std::collections::BTreeSet;
+
 use breccia_postgres_values::{Call, Error, Pattern as P, Result, SqlState, Type, Value};
+use breccia_types::access::Keys;
+use breccia_types::sql_name::{DEFAULT_DATABASE, SqlName};
 
 use super::{Function, Overloads, function};
 use crate::catalog::procedure::Procedure;
-use crate::catalog::role::Role;
-use crate::catalog::{Relation, Right, Scope, names, oids};
+use crate::catalog::role::{OWNER, Role};
+use crate::catalog::{Relation, Right, Schema, Scope, names};
 
 /// Lists each way to name the object, after an optional role and before the privileges.
 macro_rules! overloads {
@@ -24,16 +28,24 @@ macro_rules! overloads {
 const AN_OBJECT: Overloads = overloads!([TEXT], [OID]);
 const A_COLUMN: Overloads = overloads!([TEXT, TEXT], [TEXT, INT2], [OID, TEXT], [OID, INT2]);
 
-const COLUMN_WRITES: &[&str] = &["insert", "update", "references"];
-const TABLE_WRITES: &[&str] =
-    &["insert", "update", "references", "delete", "truncate", "trigger", "maintain"];
+const COLUMN_PRIVILEGES: &[&str] = &["select", "insert", "update", "references"];
+const TABLE_PRIVILEGES: &[&str] =
+    &["select", "insert", "update", "references", "delete", "truncate", "trigger", "maintain"];
 
 pub(super) const FUNCTIONS: &[Function] = &[
     function("has_table_privilege", AN_OBJECT, P::BOOL, |scope, call| {
-        table(scope, call, TABLE_WRITES)
+        table(scope, call, TABLE_PRIVILEGES)
     }),
     function("has_any_column_privilege", AN_OBJECT, P::BOOL, |scope, call| {
-        table(scope, call, COLUMN_WRITES)
+        table(scope, call, COLUMN_PRIVILEGES)
+    }),
+    function("has_sequence_privilege", AN_OBJECT, P::BOOL, |scope, call| {
+        table(scope, call, &["select", "update", "usage"])
+    }),
+    function("has_type_privilege", overloads!([OID]), P::BOOL, |scope, call| {
+        let question = Question::new(scope, call, 1)?;
+        let name = names::name_of(scope, names::oid_of(question.object)?, Type::REGTYPE);
+        question.answer(name.is_some(), &["usage"], &|_| true)
     }),
     function("has_column_privilege", A_COLUMN, P::BOOL, column),
     function("has_schema_privilege", AN_OBJECT, P::BOOL, schema),
@@ -41,15 +53,15 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("has_function_privilege", overloads!([OID]), P::BOOL, |scope, call| {
         let question = Question::new(scope, call, 1)?;
         let exists = Procedure::with_oid(names::oid_of(question.object)?).is_some();
-        question.answer(exists, &["execute"], &[])
+        question.answer(exists, &["execute"], &|_| true)
     }),
     function("pg_has_role", overloads!([NAME], [OID]), P::BOOL, membership),
 ];
 
 struct Question<'a> {
-    /// The OID of the role whose privileges are tested.
-    role: u32,
-    is_current_user: bool,
+    scope: &'a Scope<'a>,
+    /// The name of the role whose privileges are tested, if it exists.
+    role: Option<String>,
     object: &'a Value,
     /// A list with commas, of which one privilege suffices.
     privileges: &'a str,
@@ -57,54 +69,72 @@ struct Question<'a> {
 
 impl<'a> Question<'a> {
     /// Reads a call in which `object_length` arguments identify the object.
-    fn new(scope: &Scope<'_>, call: &Call<'a>, object_length: usize) -> Result<Self> {
-        let user = Role::current(scope.session).oid;
+    fn new(scope: &'a Scope<'a>, call: &Call<'a>, object_length: usize) -> Result<Self> {
         let has_role = call.values.len() > object_length + 1;
-        let role = if has_role { role(scope, call.value(0)?)? } else { user };
+        let role = if has_role {
+            role(scope, call.value(0)?)?
+        } else {
+            Some(scope.session.user().to_owned())
+        };
         let start = usize::from(has_role);
         let privileges = call.text(start + object_length)?;
-        Ok(Self { role, is_current_user: role == user, object: call.value(start)?, privileges })
+        Ok(Self { scope, role, object: call.value(start)?, privileges })
     }
 
-    fn answer(&self, exists: bool, granted: &[&str], denied: &[&str]) -> Result<Value> {
-        let mut is_granted = false;
+    /// Whether the role has a permission on a table, a schema or a database.
+    fn may(&self, right: Right, stored: &str) -> bool {
+        let session = self.scope.session;
+        let Some(name) = self.role.as_deref() else { return false };
+        if name == session.user() {
+            return right == Right::Read || session.may(right, stored);
+        }
+        match session.users().iter().find(|user| user.name == name) {
+            Some(user) => user.may(right, stored, Keys::ALL),
+            None => name == OWNER,
+        }
+    }
+
+    /// `known` are the privileges that this kind of object has.
+    fn answer(
+        &self,
+        exists: bool,
+        known: &[&str],
+        is_granted: &dyn Fn(&str) -> bool,
+    ) -> Result<Value> {
+        let mut has_any = false;
         for privilege in self.privileges.to_ascii_lowercase().split(',').map(str::trim) {
             let options = [" with grant option", " with admin option"];
-            let name = options
-                .iter()
-                .find_map(|option| privilege.strip_suffix(option))
-                .unwrap_or(privilege);
-            if !granted.contains(&name) && !denied.contains(&name) {
+            let name = options.iter().find_map(|option| privilege.strip_suffix(option));
+            if !known.contains(&name.unwrap_or(privilege)) {
+                let name = name.unwrap_or(privilege);
                 return Err(Error::invalid_parameter(format!("unknown privilege \"{name:.200}\"")));
             }
-            is_granted |= granted.contains(&privilege);
+            has_any |= name.is_none() && is_granted(privilege);
         }
-        let is_known_role = self.is_current_user || self.role == oids::OWNER;
-        Ok(exists.then_some(is_granted && is_known_role).into())
+        Ok(exists.then_some(has_any && self.role.is_some()).into())
     }
 
-    /// `writes` are the privileges besides `select` that this kind of object has.
-    fn answer_for(
-        &self,
-        scope: &Scope<'_>,
-        relation: Option<Relation<'_>>,
-        writes: &[&str],
-    ) -> Result<Value> {
-        let mut granted = vec!["select"];
-        if let Some(Relation::Table(table)) = relation {
-            granted.extend(writes.iter().copied().filter(|&privilege| match privilege {
-                "insert" | "update" | "delete" => scope.session.may(Right::Write, &table.name),
-                "truncate" => scope.session.may(Right::Manage, &table.name),
-                _ => false,
-            }));
-        }
-        self.answer(relation.is_some(), &granted, writes)
+    fn answer_for(&self, relation: Option<Relation<'_>>, known: &[&str]) -> Result<Value> {
+        let table = relation.and_then(Relation::stored_table);
+        self.answer(relation.is_some(), known, &|privilege| {
+            let right = match privilege {
+                "select" => Right::Read,
+                "insert" | "update" | "delete" | "usage" => Right::Write,
+                _ => Right::Manage,
+            };
+            table.map_or(right == Right::Read, |table| self.may(right, &table.name))
+        })
     }
 }
 
-fn role(scope: &Scope<'_>, value: &Value) -> Result<u32> {
-    let Value::Text(name) = value else { return names::oid_of(value) };
-    Ok(Role::named(scope.session, name).ok_or_else(|| names::undefined(Type::REGROLE, name))?.oid)
+fn role(scope: &Scope<'_>, value: &Value) -> Result<Option<String>> {
+    let role = match value {
+        Value::Text(name) => {
+            Some(Role::named(scope, name).ok_or_else(|| names::undefined(Type::REGROLE, name))?)
+        }
+        oid => Role::with_oid(scope, names::oid_of(oid)?),
+    };
+    Ok(role.map(|role| role.name))
 }
 
 fn relation<'a>(scope: &Scope<'a>, value: &Value) -> Result<Option<Relation<'a>>> {
@@ -114,9 +144,9 @@ fn relation<'a>(scope: &Scope<'a>, value: &Value) -> Result<Option<Relation<'a>>
     }
 }
 
-fn table(scope: &Scope<'_>, call: &Call<'_>, writes: &[&str]) -> Result<Value> {
+fn table(scope: &Scope<'_>, call: &Call<'_>, known: &[&str]) -> Result<Value> {
     let question = Question::new(scope, call, 1)?;
-    question.answer_for(scope, relation(scope, question.object)?, writes)
+    question.answer_for(relation(scope, question.object)?, known)
 }
 
 fn column(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
@@ -126,36 +156,56 @@ fn column(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
         Value::Text(name) => relation.require_column(name).map(|()| true)?,
         wanted => relation.attributes().any(|(number, _)| Value::from(number) == *wanted),
     };
-    question.answer_for(scope, exists.then_some(relation), COLUMN_WRITES)
+    question.answer_for(exists.then_some(relation), COLUMN_PRIVILEGES)
 }
 
 fn schema(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
     let question = Question::new(scope, call, 1)?;
-    let exists = match question.object {
-        Value::Text(name) if scope.has_schema(name) => true,
+    let name = match question.object {
+        Value::Text(name) if scope.has_schema(name) => Some(&**name),
         Value::Text(name) => return Err(names::undefined(Type::REGNAMESPACE, name)),
-        oid => scope.schemas().any(|(_, own)| oid.int() == Ok(own.into())),
+        oid => scope.schemas().find(|(_, own)| oid.int() == Ok((*own).into())).map(|it| it.0),
     };
-    question.answer(exists, &["usage"], &["create"])
+    let marker =
+        name.filter(|name| Schema::named(name).is_none()).map(|it| scope.stored_name(it, ""));
+    question.answer(name.is_some(), &["usage", "create"], &|privilege| {
+        privilege == "usage" || marker.as_ref().is_some_and(|it| question.may(Right::Manage, it))
+    })
 }
 
 fn database(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
     let question = Question::new(scope, call, 1)?;
-    let exists = match question.object {
-        Value::Text(name) if **name == *scope.session.database() => true,
-        Value::Text(name) => {
-            return Err(names::missing(SqlState::INVALID_CATALOG_NAME, "database", name));
-        }
-        oid => names::oid_of(oid)? == oids::DATABASE,
+    let mut all = scope.databases().into_iter();
+    let name = match question.object {
+        Value::Text(name) => Some(
+            all.find(|own| *own == &**name)
+                .ok_or_else(|| names::missing(SqlState::INVALID_CATALOG_NAME, "database", name))?,
+        ),
+        oid => all.find(|own| scope.database_oid(own).map(i64::from) == oid.int().ok()),
     };
-    question.answer(exists, &["connect"], &["create", "temp", "temporary"])
+    let stored = name.filter(|name| scope.catalog.has_database(name)).unwrap_or(DEFAULT_DATABASE);
+    let marker = SqlName::new(stored, "", "").stored();
+    question.answer(name.is_some(), &["connect", "create", "temp", "temporary"], &|privilege| {
+        privilege == "connect"
+            || question.may(Right::Manage, &marker)
+            || (privilege != "create" && question.may(Right::Write, &marker))
+    })
 }
 
 fn membership(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
-    const KINDS: &[&str] = &["member", "usage", "set"];
     let question = Question::new(scope, call, 1)?;
     // Clients ask about PostgreSQL's predefined roles, which have no members here.
     let is_predefined = matches!(question.object, Value::Text(name) if name.starts_with("pg_"));
-    let is_member = !is_predefined && role(scope, question.object)? == question.role;
-    question.answer(true, if is_member { KINDS } else { &[] }, KINDS)
+    let group = if is_predefined { None } else { role(scope, question.object)? };
+    let users = scope.session.users();
+    let mut own = BTreeSet::new();
+    let mut pending = Vec::from_iter(&question.role);
+    while let Some(name) = pending.pop() {
+        if own.insert(name) {
+            pending
+                .extend(users.iter().filter(|user| user.name == *name).flat_map(|it| &it.groups));
+        }
+    }
+    let is_member = group.is_some_and(|group| own.contains(&group));
+    question.answer(true, &["member", "usage", "set"], &|_| is_member)
 }

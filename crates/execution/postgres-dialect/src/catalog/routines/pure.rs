@@ -1,66 +1,64 @@
 //! The catalog's functions that need no scope, and so can run on any node.
 
 use breccia_postgres_values::{
-    Call, Error, Field, Interval, Items, Modifier, Pattern as P, Result, Routine, Timestamp, Type,
-    Value, Zone,
+    Call, Error, Field, Interval, Items, Pattern as P, Result, Routine, Timestamp, Type, Value,
+    Zone,
 };
 
-use super::first_oid;
+use crate::catalog::extension::EXTENSIONS;
 use crate::catalog::rows::array;
 use crate::catalog::{names, oids, types};
 
-pub(super) const ROUTINES: &[Routine] = &[
-    crate::analyze::TRY_CAST,
-    Routine::scalar("pg_typeof", &[P::Any], P::REGTYPE, type_of).accepting_nulls(),
-    Routine::scalar("format_type", &[P::OID, P::INT4], P::TEXT, format_type).accepting_nulls(),
-    Routine::scalar("oidvectortypes", &[P::OID_VECTOR], P::TEXT, format_types),
-    Routine::scalar("parse_ident", &[P::TEXT], P::TEXT_ARRAY, parse_identifier),
-    Routine::scalar("pg_encoding_to_char", &[P::INT4], P::NAME, |call| {
-        (call.int(0)? == oids::UTF8).then(|| "UTF8".into()).ok_or_else(other_encoding)
-    }),
-    Routine::scalar("pg_char_to_encoding", &[P::NAME], P::INT4, |call| {
-        let is_utf8 = call.text(0)?.replace('-', "").eq_ignore_ascii_case("utf8");
-        is_utf8.then_some(Value::Int(oids::UTF8)).ok_or_else(other_encoding)
-    }),
-    Routine::set("pg_options_to_table", &[P::TEXT_ARRAY], P::RECORD, options)
-        .with_fields(&[("option_name", P::TEXT), ("option_value", P::TEXT)]),
-    Routine::set("pg_timezone_names", &[], P::RECORD, |call| {
-        let zones = time_zones(call.context.transaction_time);
-        Ok(Box::new(zones.map(|fields| Ok(Value::Record(fields.into())))))
-    })
-    .with_fields(&[
-        ("name", P::TEXT),
-        ("abbrev", P::TEXT),
-        ("utc_offset", P::INTERVAL),
-        ("is_dst", P::BOOL),
-    ]),
-];
+pub(super) const ROUTINES: &[Routine] =
+    &[
+        crate::analyze::TRY_CAST,
+        crate::analyze::DOMAIN_CAST,
+        Routine::scalar("pg_typeof", &[P::Any], P::REGTYPE, type_of).accepting_nulls(),
+        Routine::scalar("oidvectortypes", &[P::OID_VECTOR], P::TEXT, format_types),
+        Routine::scalar("parse_ident", &[P::TEXT], P::TEXT_ARRAY, parse_identifier),
+        Routine::scalar("pg_encoding_to_char", &[P::INT4], P::NAME, |call| {
+            (call.int(0)? == oids::UTF8).then(|| "UTF8".into()).ok_or_else(other_encoding)
+        }),
+        Routine::scalar("pg_char_to_encoding", &[P::NAME], P::INT4, |call| {
+            let is_utf8 = call.text(0)?.replace('-', "").eq_ignore_ascii_case("utf8");
+            is_utf8.then_some(Value::Int(oids::UTF8)).ok_or_else(other_encoding)
+        }),
+        Routine::set("pg_options_to_table", &[P::TEXT_ARRAY], P::RECORD, options)
+            .with_fields(&[("option_name", P::TEXT), ("option_value", P::TEXT)]),
+        Routine::set("pg_available_extensions", &[], P::RECORD, available_extensions)
+            .with_fields(&[("name", P::NAME), ("default_version", P::TEXT), ("comment", P::TEXT)]),
+        Routine::set("pg_timezone_names", &[], P::RECORD, |call| {
+            let zones = time_zones(call.context.transaction_time);
+            Ok(Box::new(zones.map(|fields| Ok(Value::Record(fields.into())))))
+        })
+        .with_fields(&[
+            ("name", P::TEXT),
+            ("abbrev", P::TEXT),
+            ("utc_offset", P::INTERVAL),
+            ("is_dst", P::BOOL),
+        ]),
+    ];
 
 fn type_of(call: &Call<'_>) -> Result<Value> {
     let ty = call.ty(0)?;
     Ok(Value::object(ty.oid(), ty.to_string()))
 }
 
-fn format_type(call: &Call<'_>) -> Result<Value> {
-    if call.value(0)?.is_null() {
-        return Ok(Value::Null);
-    }
-    let modifier = call.int(1).ok().and_then(|bits| i32::try_from(bits).ok()).map(Modifier);
-    Ok(type_name(first_oid(call)?, modifier).into())
-}
-
 fn format_types(call: &Call<'_>) -> Result<Value> {
     let mut list = String::new();
     for oid in call.array(0)? {
         list.push_str(if list.is_empty() { "" } else { ", " });
-        list.push_str(&type_name(names::oid_of(oid)?, None));
+        list.push_str(&type_name(names::oid_of(oid)?));
     }
     Ok(list.into())
 }
 
-fn type_name(oid: u32, modifier: Option<Modifier>) -> String {
-    let placeholder = if oid == oids::INVALID { "-" } else { "???" };
-    types::format(oid, modifier).unwrap_or_else(|| placeholder.to_owned())
+fn type_name(oid: u32) -> String {
+    types::format(oid, None).unwrap_or_else(|| missing_type(oid))
+}
+
+pub(super) fn missing_type(oid: u32) -> String {
+    if oid == oids::INVALID { "-" } else { "???" }.to_owned()
 }
 
 fn parse_identifier(call: &Call<'_>) -> Result<Value> {
@@ -96,6 +94,15 @@ pub(in crate::catalog) fn time_zones(now: Timestamp) -> impl Iterator<Item = [Fi
             field("is_dst", Type::BOOL, state.is_dst.into()),
         ])
     })
+}
+
+fn available_extensions(_: &Call<'_>) -> Result<Items> {
+    Ok(Box::new(EXTENSIONS.iter().map(|extension| {
+        let name = field("name", Type::NAME, extension.name.into());
+        let version = field("default_version", Type::TEXT, extension.version.into());
+        let comment = field("comment", Type::TEXT, extension.comment.into());
+        Ok(Value::Record([name, version, comment].into()))
+    })))
 }
 
 fn options(call: &Call<'_>) -> Result<Items> {
