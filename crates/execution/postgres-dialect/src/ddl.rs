@@ -1,37 +1,46 @@
-//! Turns a statement that defines tables or indexes into an [`Action`].
+//! Turns a statement that defines objects into the [`Step`]s that carry it out.
 
-mod identities;
-mod indexes;
-mod renames;
-mod tables;
-
+mod action;
+mod comments;
+mod dependents;
 mod draft;
-mod options;
-
 mod expressions;
+mod indexes;
+mod links;
 mod names;
+mod namespaces;
+mod options;
+mod plan;
 pub(crate) mod printer;
-
+mod removals;
+mod renames;
+mod roles;
+mod sequences;
+mod tables;
 #[cfg(test)]
 mod tests;
+mod types;
+mod views;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use breccia_postgres_values::{Error, Result, SqlState, Type};
-use breccia_schema::{ColumnId, Schema};
-use breccia_types::lock::TableMode;
-use breccia_types::{Partition, TableId, TableOptions};
+use breccia_types::TableId;
 
+pub use action::{
+    Action, Computed, IndexName, NewTable, RoleAction, SchemaChange, Step, Verification,
+};
 pub(crate) use expressions::prettify;
+pub use links::expiring_parent;
 pub(crate) use names::{not_null_name, object_name};
+pub(crate) use types::domain_of;
 
+use self::plan::Plan;
 use crate::catalog::Relation;
-use crate::syntax::ddl::tree::{CreateTable, Statement};
+use crate::syntax::ast::Name;
+use crate::syntax::ddl::tree::{Alter, CreateTable, CreateView, Kind, Removal, Statement, Target};
 use crate::syntax::{self, Token};
-use crate::tree::Expr;
-use crate::{Analyzed, Scope, UserTable};
+use crate::{Scope, UserTable};
 
 /// The first words of the statements that [`DdlSyntax`] parses, or rejects by name.
 pub const FIRST_WORDS: &[&str] = &[
@@ -39,57 +48,77 @@ pub const FIRST_WORDS: &[&str] = &[
     "reassign", "refresh", "revoke", "security", "truncate", "vacuum",
 ];
 
-/// A statement that defines tables or indexes, and whose names are not resolved yet.
+/// The name of the only column of a domain or a sequence.
+pub(crate) const VALUE_COLUMN: &str = "value";
+
+/// A statement that defines objects, and whose names are not resolved yet.
 #[derive(Clone, Debug)]
 pub struct DdlSyntax(Arc<Statement>);
 
 impl DdlSyntax {
-    /// Parses all of `tokens` as one statement.
-    pub fn from_tokens(tokens: &[Token]) -> Result<Self> {
-        Ok(Self(Arc::new(syntax::ddl::statement(tokens)?)))
+    /// Parses one statement without a final semicolon.
+    pub fn parse(text: &str) -> Result<Self> {
+        Self::from_tokens(&syntax::tokenize(text)?, text)
+    }
+
+    /// Parses all of `tokens`, which come from `text`, as one statement.
+    pub(crate) fn from_tokens(tokens: &[Token], text: &str) -> Result<Self> {
+        Ok(Self(Arc::new(syntax::ddl::statement(tokens, text)?)))
     }
 
     /// The name of the command, such as `CREATE TABLE`.
     pub fn tag(&self) -> &'static str {
-        match *self.0 {
+        match &*self.0 {
             Statement::CreateTable(CreateTable { source: Some(_), .. }) => "CREATE TABLE AS",
             Statement::CreateTable(_) => "CREATE TABLE",
-            Statement::AlterTable { .. } => "ALTER TABLE",
+            Statement::CreateView(CreateView { is_materialized: true, .. }) => {
+                "CREATE MATERIALIZED VIEW"
+            }
+            Statement::CreateView(_) => "CREATE VIEW",
+            Statement::CreateIndex(_) => "CREATE INDEX",
             Statement::CreateSequence { .. } => "CREATE SEQUENCE",
-            Statement::SetValue { .. }
-            | Statement::OwnSequence { .. }
-            | Statement::RestartSequence { .. } => "ALTER SEQUENCE",
-            Statement::DropTables { .. } => "DROP TABLE",
+            Statement::CreateEnum { .. } => "CREATE TYPE",
+            Statement::CreateDomain { .. } => "CREATE DOMAIN",
+            Statement::CreateExtension { .. } => "CREATE EXTENSION",
+            Statement::CreateNamespace { kind, .. } => kind.words()[1],
+            Statement::Alter { kind, .. } => kind.words()[2],
+            Statement::Drop(removal) => removal.kind.words()[3],
+            Statement::Refresh { .. } => "REFRESH MATERIALIZED VIEW",
+            Statement::Comment { .. } => "COMMENT",
             Statement::Truncate { .. } => "TRUNCATE TABLE",
             Statement::Lock { .. } => "LOCK TABLE",
-            Statement::CreateIndex(_) => "CREATE INDEX",
-            Statement::DropIndexes { .. } => "DROP INDEX",
-            Statement::Rename { tag, .. } | Statement::Hint { tag, .. } => tag,
+            Statement::Hint { tag, .. } => tag,
+            Statement::Role(statement) => statement.tag(),
         }
-    }
-
-    /// The number that the statement returns, if it is `select setval(…)`.
-    pub fn returned_value(&self) -> Option<i64> {
-        if let Statement::SetValue { value, .. } = *self.0 { Some(value) } else { None }
     }
 
     /// Whether the statement has `concurrently`. No build blocks writers, even without it.
     pub fn is_concurrent(&self) -> bool {
         match &*self.0 {
             Statement::CreateIndex(create) => create.is_concurrent,
-            Statement::DropIndexes { is_concurrent, .. } => *is_concurrent,
+            Statement::Drop(removal) => removal.is_concurrent,
             _ => false,
         }
     }
 
-    /// Whether the statement drops or truncates the user table with this name.
+    /// Whether the statement creates or drops a database, which no transaction block may do.
+    pub fn needs_own_transaction(&self) -> bool {
+        matches!(
+            *self.0,
+            Statement::CreateNamespace { kind: Kind::Database, .. }
+                | Statement::Drop(Removal { kind: Kind::Database, .. })
+        )
+    }
+
+    /// Whether the statement may drop or truncate the table with this stored name.
     pub fn discards(&self, table: &str) -> bool {
-        let (Statement::DropTables { names, .. } | Statement::Truncate { names, .. }) = &*self.0
+        let (Statement::Drop(Removal { names, .. }) | Statement::Truncate { names, .. }) = &*self.0
         else {
             return false;
         };
+        let table = breccia_types::sql_name::SqlName::of(table);
         names.iter().any(|name| {
-            name.last == table && name.qualifiers.last().is_none_or(|schema| schema == "public")
+            name.last == table.name && name.qualifiers.last().is_none_or(|it| *it == table.schema)
         })
     }
 
@@ -107,92 +136,10 @@ impl DdlSyntax {
 /// An analyzed statement. It is valid for one execution, because it may hold the current time.
 #[derive(Debug)]
 pub struct Ddl {
-    /// The change to make.
-    pub action: Action,
-    /// The parts that `if exists` and `if not exists` have skipped.
+    /// The changes to make, in this order and atomically.
+    pub steps: Vec<Step>,
+    /// What the statement skips or cascades to.
     pub notices: Vec<Error>,
-}
-
-/// A change to the tables or indexes of a cluster.
-#[derive(Debug)]
-#[expect(missing_docs, reason = "each variant describes its fields")]
-pub enum Action {
-    /// Changes nothing.
-    Nothing,
-    /// Discards the statistics of these tables, or of all tables if none is given.
-    Analyze(Vec<TableId>),
-    /// Stores the rows of these tables again, or those of all tables if none is given.
-    Pack(Vec<TableId>),
-    /// Creates a table.
-    CreateTable(Box<NewTable>),
-    /// Changes the schema of a typed table.
-    Alter(Box<SchemaChange>),
-    /// Renames a table. A typed one gets this schema, which keeps the names of its sequences.
-    RenameTable { table: Arc<UserTable>, to: String, schema: Option<Box<Schema>> },
-    /// Gives a schema to an untyped table, with this name for its primary key.
-    Convert { table: Arc<UserTable>, key_name: String },
-    /// Sets the retention of a table's change feed, or turns the feed off.
-    SetFeed { table: String, retention: Option<Duration> },
-    /// Makes an identity column continue with `next`, or else with its start.
-    RestartIdentity { table: Arc<UserTable>, column: String, next: Option<i64> },
-    /// Drops the tables with these distinct names.
-    DropTables(Vec<String>),
-    /// Empties the tables with these distinct names, and restarts their identities on request.
-    Truncate { tables: Vec<String>, restarts_identities: bool },
-    /// Locks these tables, in this order, until the transaction ends.
-    Lock { tables: Vec<String>, mode: TableMode, waits: bool },
-    /// Creates an index on these columns.
-    CreateIndex { index: IndexName, columns: Vec<String> },
-    /// Gives another name to an index that is not unique.
-    RenameIndex { index: IndexName, to: String },
-    /// Drops these distinct indexes.
-    DropIndexes(Vec<IndexName>),
-}
-
-/// The definition of a table that does not exist yet.
-#[derive(Debug)]
-pub struct NewTable {
-    /// The name.
-    pub name: String,
-    /// The columns and constraints.
-    pub schema: Schema,
-    /// The options, without columns.
-    pub options: TableOptions,
-    /// The retention of the change feed, if the table has one.
-    pub feed: Option<Duration>,
-    /// The query that returns the first rows.
-    pub query: Option<Arc<Analyzed>>,
-}
-
-/// A change to the columns, the constraints or the shard key of a typed table.
-#[derive(Debug)]
-pub struct SchemaChange {
-    /// The table, with the schema from which the change starts.
-    pub table: Arc<UserTable>,
-    /// The schema of the first phase.
-    pub schema: Schema,
-    /// The partition rule afterward. It differs only if the change copies the table.
-    pub partition: Partition,
-    /// The columns whose values the copy of the table computes, and does not merely cast.
-    pub computed: BTreeMap<ColumnId, Computed>,
-}
-
-/// The source of a column's values in the copy of a table.
-#[derive(Clone, Debug)]
-pub enum Computed {
-    /// The column's default or identity, evaluated for each row.
-    Default,
-    /// An expression over the old row.
-    Using(Expr),
-}
-
-/// Identifies an index.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct IndexName {
-    /// The name of the table.
-    pub table: String,
-    /// Breccia's name of the index.
-    pub name: String,
 }
 
 /// The result of executing a statement.
@@ -225,87 +172,114 @@ pub fn parameters(
 
 /// Analyzes a statement. No permission is checked.
 pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_>) -> Result<Ddl> {
-    let mut planner = Planner { scope: *scope, notices: Vec::new() };
-    let action = match &*syntax.0 {
-        Statement::CreateTable(create) => planner.create_table(create, parameters)?,
-        Statement::AlterTable { name, if_exists, clauses } => {
-            match planner.table(name, *if_exists)? {
-                Some(table) => planner.alter_table(table, clauses)?,
-                None => Action::Nothing,
-            }
-        }
-        Statement::CreateSequence { name, if_not_exists, ty, start } => {
-            planner.create_sequence(name, *if_not_exists, *ty, *start)?
-        }
-        Statement::OwnSequence { name, if_exists, column } => {
-            planner.own_sequence(name, *if_exists, column)?
-        }
-        Statement::RestartSequence { name, if_exists, next } => {
-            planner.restart_sequence(name, *if_exists, *next)?
-        }
-        Statement::SetValue { name, value, is_called } => {
-            planner.set_value(name, *value, *is_called)?
-        }
-        Statement::DropTables { names, if_exists } => {
-            let tables = planner.table_names(names, *if_exists)?;
-            if tables.is_empty() { Action::Nothing } else { Action::DropTables(tables) }
-        }
-        Statement::Truncate { names, restarts_identities } => Action::Truncate {
-            tables: planner.table_names(names, false)?,
-            restarts_identities: *restarts_identities,
-        },
-        Statement::Lock { names, mode, waits } => {
-            let mut tables = Vec::new();
-            for name in names {
-                tables.extend(planner.table(name, false)?.map(|table| table.name.clone()));
-            }
-            Action::Lock { tables, mode: *mode, waits: *waits }
-        }
-        Statement::CreateIndex(create) => planner.create_index(create)?,
-        Statement::Rename { tag, name, if_exists, to } => {
-            planner.rename(tag, name, *if_exists, to)?
-        }
-        Statement::DropIndexes { names, if_exists, .. } => {
-            planner.drop_indexes(names, *if_exists)?
-        }
-        Statement::Hint { is_full, targets, .. } => {
-            let mut tables = Vec::new();
-            for target in targets {
-                if let Relation::Table(table) = planner.target(target)? {
-                    tables.push(TableId::new(table.id));
-                }
-            }
-            if tables.is_empty() && !targets.is_empty() {
-                Action::Nothing
-            } else if *is_full {
-                Action::Pack(tables)
-            } else {
-                Action::Analyze(tables)
-            }
-        }
-    };
-    Ok(Ddl { action, notices: planner.notices })
+    let mut planner = Planner { scope: *scope, notices: Vec::new(), plan: Plan::default() };
+    planner.statement(&syntax.0, parameters)?;
+    Ok(Ddl { steps: planner.plan.into_steps()?, notices: planner.notices })
 }
 
 /// The state of one analysis.
 struct Planner<'a> {
     scope: Scope<'a>,
     notices: Vec<Error>,
+    plan: Plan,
 }
 
+type Table = Arc<UserTable>;
+
 impl Planner<'_> {
+    fn statement(&mut self, statement: &Statement, parameters: &[Option<Type>]) -> Result<()> {
+        match statement {
+            Statement::CreateTable(create) => self.create_table(create, parameters),
+            Statement::CreateView(create) => self.create_view(create),
+            Statement::CreateIndex(create) => self.create_index(create),
+            Statement::CreateSequence { name, options } => self.create_sequence(name, options),
+            Statement::CreateEnum { name, labels } => self.create_enum(name, labels),
+            Statement::CreateDomain { name, clauses } => self.create_domain(name, clauses),
+            Statement::CreateNamespace { kind, name, if_not_exists, owner } => {
+                self.create_namespace(*kind, name, *if_not_exists, owner.as_ref())
+            }
+            Statement::CreateExtension { name, if_not_exists } => {
+                self.create_extension(name, *if_not_exists)
+            }
+            Statement::Alter { kind, name, if_exists, change } => {
+                self.alter(*kind, name, *if_exists, change)
+            }
+            Statement::Drop(removal) => self.drop_objects(removal),
+            Statement::Refresh { name, has_data } => self.refresh(name, *has_data),
+            Statement::Comment { subject, text } => self.comment(subject, text.clone()),
+            Statement::Truncate { names, restarts_identities, cascades } => {
+                self.truncate(names, *restarts_identities, *cascades)
+            }
+            Statement::Lock { names, mode, waits } => {
+                let tables = names.iter().map(|name| Ok(self.table(name)?.name.clone()));
+                let tables = tables.collect::<Result<_>>()?;
+                self.plan.then(Action::Lock { tables, mode: *mode, waits: *waits });
+                Ok(())
+            }
+            Statement::Hint { is_full, targets, .. } => self.hint(targets, *is_full),
+            Statement::Role(statement) => self.change_roles(statement),
+        }
+    }
+
+    fn alter(&mut self, kind: Kind, name: &Name, if_exists: bool, change: &Alter) -> Result<()> {
+        // As in PostgreSQL, `alter table` and `alter index` accept a relation of any kind.
+        let found = match kind {
+            Kind::Table | Kind::Index => self.any_relation(name, kind),
+            _ => self.find(kind, name),
+        };
+        let found = match found {
+            Ok(found) => found,
+            Err(error) => return self.skip(error, if_exists),
+        };
+        match change {
+            Alter::Clauses(clauses) => self.alter_table(found.table()?, clauses),
+            Alter::Rename(to) => self.rename(&found, to),
+            Alter::SetSchema(schema) => self.set_schema(&found, schema),
+            Alter::Owner(role) => self.set_owner(&found, role),
+            Alter::Sequence(options) => self.alter_sequence(found.sequence()?, options),
+            Alter::AddLabel { label, if_not_exists, is_before, neighbor } => {
+                let place = neighbor.as_deref().map(|neighbor| (neighbor, *is_before));
+                self.add_label(found.table()?, label, place, *if_not_exists)
+            }
+            Alter::RenameLabel { from, to } => self.rename_label(found.table()?, from, to),
+        }
+    }
+
+    fn hint(&mut self, targets: &[Target], is_full: bool) -> Result<()> {
+        let mut tables = Vec::new();
+        for target in targets {
+            let relation = self.relation(&target.table, "relation", SqlState::UNDEFINED_TABLE)?;
+            target.columns.iter().try_for_each(|column| relation.require_column(column))?;
+            if let Relation::Table(table) = relation {
+                tables.push(TableId::new(table.id));
+            }
+        }
+        if !tables.is_empty() || targets.is_empty() {
+            self.plan.then(if is_full { Action::Pack(tables) } else { Action::Analyze(tables) });
+        }
+        Ok(())
+    }
+
     /// Turns the error about a missing or an existing object into a notice, if the statement allows.
     fn skip(&mut self, error: Error, is_allowed: bool) -> Result<()> {
         let state = match error.state() {
             _ if !is_allowed => return Err(error),
-            state @ (SqlState::DUPLICATE_TABLE | SqlState::DUPLICATE_COLUMN) => state,
+            state @ (SqlState::DUPLICATE_TABLE
+            | SqlState::DUPLICATE_COLUMN
+            | SqlState::DUPLICATE_OBJECT
+            | SqlState::DUPLICATE_SCHEMA) => state,
             SqlState::UNDEFINED_TABLE
             | SqlState::UNDEFINED_COLUMN
             | SqlState::UNDEFINED_OBJECT
+            | SqlState::INVALID_CATALOG_NAME
             | SqlState::INVALID_SCHEMA_NAME => SqlState::SUCCESSFUL_COMPLETION,
             _ => return Err(error),
         };
         self.notices.push(Error::new(state, format!("{error}, skipping")));
         Ok(())
+    }
+
+    fn notice(&mut self, message: impl Into<String>) {
+        self.notices.push(Error::new(SqlState::SUCCESSFUL_COMPLETION, message));
     }
 }

@@ -25,11 +25,11 @@ use crate::syntax::{Parser, QuerySyntax, Token, tokenize};
 use crate::write::WriteSyntax;
 
 const UNSUPPORTED: &[&str] =
-    &["call", "checkpoint", "cluster", "do", "listen", "load", "merge", "notify", "reindex"];
+    &["call", "checkpoint", "cluster", "do", "listen", "load", "notify", "reindex"];
 
 /// The commands that surround every transaction, which are parsed only once.
 static USUAL: LazyLock<Vec<(&str, Command)>> = LazyLock::new(|| {
-    let parsed = |text| match statement(&tokenize(text).ok()?) {
+    let parsed = |text| match statement(&tokenize(text).ok()?, text) {
         Ok(Statement::Command { command, .. }) => Some((text, command)),
         _ => None,
     };
@@ -112,6 +112,10 @@ pub enum Command {
     Show(Option<String>),
     /// `discard all`.
     DiscardAll,
+    /// `discard temp`.
+    DiscardTemporary,
+    /// `discard sequences`.
+    DiscardSequences,
     /// The command tag of a statement that removes what a connection cannot have here.
     NoOp(&'static str),
 }
@@ -129,7 +133,7 @@ impl Command {
     }
 }
 
-fn statement(tokens: &[Token]) -> Result<Statement> {
+fn statement(tokens: &[Token], text: &str) -> Result<Statement> {
     if WriteSyntax::is_write(tokens) {
         return Ok(Statement::Write { command: None, syntax: WriteSyntax::from_tokens(tokens)? });
     }
@@ -158,13 +162,8 @@ fn statement(tokens: &[Token]) -> Result<Statement> {
             }
             Command::NoOp("UNLISTEN")
         }
-        "select" if parser.eat("setval (") || parser.eat("pg_catalog . setval (") => {
-            // The query only describes the result's column.
-            let query = QuerySyntax::parse("select 0::bigint as setval")?;
-            return Ok(Command::Define(Arc::new(DdlSyntax::from_tokens(tokens)?)).with(query));
-        }
         word if ddl::FIRST_WORDS.contains(&word) => {
-            let command = Command::Define(Arc::new(DdlSyntax::from_tokens(tokens)?));
+            let command = Command::Define(Arc::new(DdlSyntax::from_tokens(tokens, text)?));
             return Ok(Statement::Command { command, query: None });
         }
         word if UNSUPPORTED.contains(&word) => return Err(Error::unsupported(word.to_uppercase())),
@@ -172,6 +171,19 @@ fn statement(tokens: &[Token]) -> Result<Statement> {
     };
     parser.finish()?;
     Ok(Statement::Command { command, query: None })
+}
+
+/// Reads the `set` or `reset` of `alter role`. Returns `None` for `reset all`.
+pub(crate) fn setting_change(parser: &mut Parser<'_>) -> Result<Option<Assignment>> {
+    if parser.advance() == "reset" {
+        return Ok(settings::name_or_all(parser)?.map(|name| Assignment { name, value: None }));
+    }
+    match settings::set(parser)? {
+        Command::Set { mut assignments, is_local: false } if assignments.len() == 1 => {
+            Ok(assignments.pop())
+        }
+        _ => Err(Error::unsupported("this form of SET for a role")),
+    }
 }
 
 fn name_or_all(parser: &mut Parser<'_>) -> Result<Option<String>> {
@@ -182,8 +194,8 @@ fn discard(parser: &mut Parser<'_>) -> Result<Command> {
     let command = match parser.peek() {
         "all" => Command::DiscardAll,
         "plans" => Command::NoOp("DISCARD PLANS"),
-        "sequences" => Command::NoOp("DISCARD SEQUENCES"),
-        "temp" | "temporary" => Command::NoOp("DISCARD TEMP"),
+        "sequences" => Command::DiscardSequences,
+        "temp" | "temporary" => Command::DiscardTemporary,
         _ => return Err(parser.unexpected()),
     };
     parser.advance();

@@ -8,19 +8,20 @@ mod copies;
 mod drafts;
 mod indexes;
 mod locks;
+mod roles;
 mod stored;
 
+use breccia_node::Identity;
 use breccia_node::typed::Definition;
 use breccia_postgres_dialect::ddl::{
-    self, Action, Ddl, DdlSyntax, Defined, NewTable, SchemaChange,
+    self, Action, Ddl, DdlSyntax, Defined, NewTable, SchemaChange, Step,
 };
 use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::{Error, Result, Type};
-use breccia_schema::Change;
+use breccia_schema::{Change, Schema};
 use breccia_types::RequestError;
 use futures::FutureExt;
 
-use self::block::Block;
 use self::locks::Manner;
 use crate::errors::{definite, unknown_outcome};
 use crate::{Request, Statements, error_of};
@@ -71,22 +72,17 @@ impl Statements {
             self.await_pass(pass, request).await?;
             return Ok(done);
         }
-        let is_setval = syntax.returned_value().is_some();
         let is_concurrent = syntax.is_concurrent();
         let syntax = syntax.clone();
         let types = types.to_vec();
         let analyzing = request.compute(move |scope, _| ddl::analyze(&syntax, &types, scope));
-        let Ddl { action, notices } = match analyzing.await {
+        let Ddl { steps, notices } = match analyzing.await {
             Ok(analyzed) => analyzed,
             Err(error) => return self.outwait(error, request).await.map(|()| Defined::Outdated),
         };
-        let own = self.within(request);
-        let statements = own.as_deref().unwrap_or(self);
-        let block =
-            request.transaction.map(|transaction| Block { statements, transaction, request });
-        let performing = match &block {
-            Some(block) => block.perform(action, is_setval).boxed(),
-            None => self.perform_alone(action, is_concurrent, request).boxed(),
+        let performing = match request.transaction {
+            Some(transaction) => self.perform_in(transaction, steps, request).boxed(),
+            None => self.perform_alone(steps, is_concurrent, request).boxed(),
         };
         let result = match request.context().scope(performing).await {
             Ok(None) => Ok(done),
@@ -107,38 +103,49 @@ impl Statements {
     /// the result of a query.
     async fn perform_alone(
         &self,
-        action: Action,
+        mut steps: Vec<Step>,
         is_concurrent: bool,
         request: Request<'_>,
     ) -> Result<Option<u64>, Failure> {
         let own = self.begin(Isolation::ReadCommitted, request.account);
         let performing = async {
-            if !needs_block(&action) {
+            // No rollback can undo a restart, so it comes last.
+            let restarts = Vec::from_iter(steps.extract_if(.., |it| is_restart(&it.action)));
+            let mut count = None;
+            if steps.len() > 1 || steps.iter().any(|step| needs_block(&step.action, request)) {
+                reject_id(request, "a change that is more than a pass over one table")?;
+                count = self.perform_in(&own, steps, request).await?;
+                self.commit_definitions(&own, request).await?;
+            } else if let Some(Step { action, .. }) = steps.pop() {
                 let manner = if is_concurrent { Manner::Concurrent } else { Manner::Alone };
                 self.lock_for(&action, &own, manner, request).await?;
-                return match action {
+                self.check_dependents([&action], request).await?;
+                count = match action {
                     Action::Alter(change) => {
-                        self.alter_online(*change, &own, request).await.map(|()| None)
+                        self.alter_online(*change, &own, request).await.map(|()| None)?
                     }
-                    action => self.perform(action, request).await,
+                    action => self.perform(action, request).await?,
                 };
             }
-            reject_id(
-                request,
-                "renaming a relation, adding an unvalidated check, or copying a table",
-            )?;
-            Block { statements: self, transaction: &own, request }.perform(action, false).await?;
-            Ok(self.commit_definitions(&own, request).await.map(|()| None)?)
+            for restart in restarts {
+                self.perform(restart.action, request).await?;
+            }
+            Ok(count)
         };
         let result = performing.await;
         own.locks.release_all(false).done().await;
         result
     }
 
+    /// Returns an executor that has every permission.
+    fn unrestricted(&self) -> Self {
+        let node = self.node.asked_by(Identity::Internal);
+        Self { sql: self.sql.at(node.clone()), node, overlay: self.overlay.clone() }
+    }
+
     async fn perform(&self, action: Action, request: Request<'_>) -> Result<Option<u64>, Failure> {
         let tables = self.node.typed_tables();
         match action {
-            Action::Nothing => {}
             Action::Analyze(analyzed) => self.sql.forget_statistics(&analyzed),
             Action::Pack(packed) => self.pack_tables(&packed, request).await?,
             Action::CreateTable(table) => {
@@ -161,7 +168,7 @@ impl Statements {
             }
             Action::RestartIdentity { table, column, next } => {
                 reject_id(request, "restarting an identity")?;
-                let table = self.table_to_alter(&table).await?;
+                let table = self.node.table(&table.name).await?;
                 tables.restart_identity(&table, &column, next).await?;
             }
             Action::DropTables(names) => tables.drop(&names).await?,
@@ -174,24 +181,40 @@ impl Statements {
             Action::CreateIndex { index, columns } => {
                 self.create_index(&index, &columns, request).await?
             }
-            Action::Alter(_) | Action::RenameTable { .. } | Action::RenameIndex { .. } => {
-                return Err(Error::internal("the action needs a transaction").into());
-            }
             Action::DropIndexes(indexes) => self.drop_indexes(&indexes).await?,
+            _ => return Err(Error::internal("the action needs a transaction").into()),
         }
         Ok(None)
     }
 }
 
 /// Whether an action has no online form, and so runs as a transaction block.
-fn needs_block(action: &Action) -> bool {
+fn needs_block(action: &Action, request: Request<'_>) -> bool {
+    let is_bound = |schema: &Schema| schema.has_links() || schema.object.is_some();
     match action {
         Action::Alter(change) => {
             matches!(change.schema.change, Some(Change::Rekey { .. }))
+                || change.schema.object.is_some()
                 || change.schema.change.is_none() && adds_unvalidated_check(change)
         }
-        action => matches!(action, Action::RenameTable { .. } | Action::RenameIndex { .. }),
+        Action::CreateTable(table) => table.schema.object.is_some(),
+        Action::DropTables(tables) | Action::Truncate { tables, .. } => {
+            let catalog = request.host.scope().catalog.complete();
+            tables.iter().filter_map(|it| catalog.table(it)?.schema.as_deref()).any(is_bound)
+        }
+        Action::Analyze(_)
+        | Action::Pack(_)
+        | Action::Convert { .. }
+        | Action::SetFeed { .. }
+        | Action::Lock { .. }
+        | Action::CreateIndex { .. }
+        | Action::DropIndexes(_) => false,
+        _ => true,
     }
+}
+
+const fn is_restart(action: &Action) -> bool {
+    matches!(action, Action::RestartIdentity { .. })
 }
 
 /// Such a check must hold for every write that commits after it, and no pass waits for the others.

@@ -156,9 +156,9 @@ impl TypedRows {
         }
         let values = self.codec.decode(key, row).unwrap_or_default();
         let identities = schema.columns.iter().zip(values).filter(|(it, _)| it.identity.is_some());
-        for (counter, (_, value)) in counters.iter_mut().zip(identities) {
-            if let Value::Int(used) = value {
-                counter.last = counter.last.max(used);
+        for (counter, (column, value)) in counters.iter_mut().zip(identities) {
+            if let (Value::Int(used), Some(identity)) = (value, column.identity) {
+                counter.last = identity.steps.later(counter.last, used);
             }
         }
     }

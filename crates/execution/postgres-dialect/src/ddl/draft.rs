@@ -2,17 +2,25 @@
 
 mod columns;
 mod constraints;
+mod foreign_keys;
+mod formulas;
 mod identities;
+mod like;
 mod retyping;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use breccia_postgres_values::{Error, Result, SqlState, meter};
-use breccia_schema::{Alteration, Check, Column, ColumnId, Key, Schema};
+use breccia_schema::{Alteration, Check, Column, ColumnId, Schema};
+use breccia_types::sql_name::SqlName;
 
-use super::{Computed, Planner};
+pub(super) use self::constraints::has_constraint;
+pub(super) use self::foreign_keys::random;
+pub(super) use self::formulas::formula;
+use super::{Computed, Planner, Table};
 use crate::analyze::stored::RowScope;
-use crate::syntax::ddl::tree::Clause;
+use crate::syntax::ddl::tree::{Clause, Filler};
 use crate::syntax::too_complex;
 
 /// The clauses of one statement, each of which takes time for every column.
@@ -20,8 +28,11 @@ const CLAUSES_MAX: usize = 4_096;
 
 pub(super) struct Draft<'d, 'a> {
     planner: &'d mut Planner<'a>,
-    table: &'d str,
-    /// `None` if the table is being created.
+    stored: &'d str,
+    /// The name without the schema.
+    table: Cow<'d, str>,
+    /// `None` if the table is being created, as is `before`.
+    existing: Option<&'d Table>,
     before: Option<&'d Schema>,
     /// The schema so far. The programs of older checks keep the positions of `before`.
     pub schema: Schema,
@@ -34,19 +45,25 @@ impl<'d, 'a> Draft<'d, 'a> {
     /// Applies the clauses in PostgreSQL's order: removals, types, new columns, and then the rest.
     pub(super) fn of(
         planner: &'d mut Planner<'a>,
-        table: &'d str,
-        before: Option<&'d Schema>,
+        stored: &'d str,
+        existing: Option<(&'d Table, &'d Schema)>,
+        schema: Schema,
         clauses: &[Clause],
     ) -> Result<Self> {
         if clauses.len() > CLAUSES_MAX {
             return Err(too_complex());
         }
-        let schema = match before {
-            Some(before) => before.clone(),
-            None => Schema::new(Vec::new(), Vec::new(), Key::Generated)?,
+        let (existing, before) = existing.unzip();
+        let mut draft = Self {
+            planner,
+            stored,
+            table: SqlName::of(stored).name,
+            existing,
+            before,
+            schema,
+            alterations: Vec::new(),
+            computed: BTreeMap::new(),
         };
-        let computed = BTreeMap::new();
-        let mut draft = Self { planner, table, before, schema, alterations: Vec::new(), computed };
         for clause in clauses {
             meter::check()?;
             draft.remove_or_rename(clause)?;
@@ -58,10 +75,10 @@ impl<'d, 'a> Draft<'d, 'a> {
 
     fn remove_or_rename(&mut self, clause: &Clause) -> Result<()> {
         match clause {
-            Clause::DropColumn { name, if_exists } => {
-                self.drop_column(name).or_else(|error| self.planner.skip(error, *if_exists))
-            }
-            Clause::DropConstraint { name, if_exists } => {
+            Clause::DropColumn { name, if_exists, cascades } => self
+                .drop_column(name, *cascades)
+                .or_else(|error| self.planner.skip(error, *if_exists)),
+            Clause::DropConstraint { name, if_exists, .. } => {
                 self.drop_constraint(name).or_else(|error| self.planner.skip(error, *if_exists))
             }
             Clause::DropIdentity { column, if_exists } => self.drop_identity(column, *if_exists),
@@ -69,9 +86,10 @@ impl<'d, 'a> Draft<'d, 'a> {
             Clause::SetDefault { column, default: None } => self.set_default(column, None),
             Clause::RenameColumn { from, to } => self.rename_column(from, to),
             Clause::RenameConstraint { from, to } => self.rename_constraint(from, to),
-            Clause::Restart { .. } => {
-                Err(Error::unsupported("restarting an identity along with other actions"))
+            Clause::DropExpression { column, if_exists } => {
+                self.drop_expression(column, *if_exists)
             }
+            Clause::Hint(Some(column)) => self.column(column).map(drop),
             Clause::SetOptions(_) => {
                 Err(Error::unsupported("changing options along with other actions"))
             }
@@ -93,19 +111,33 @@ impl<'d, 'a> Draft<'d, 'a> {
                     self.add_column(column)?;
                     constraints.extend(&column.constraints);
                 }
+                Clause::Like { table, parts } => self.copy_columns(table, parts)?,
                 Clause::AddConstraint(constraint) => constraints.push(constraint),
                 _ => {}
             }
         }
         for clause in clauses {
-            if let Clause::SetDefault { column, default: Some(default) } = clause {
-                self.set_default(column, Some(default))?;
+            match clause {
+                Clause::SetDefault { column, default: Some(default) } => {
+                    self.set_default(column, Some(default))?;
+                }
+                // An expression may read columns that are declared after its own.
+                Clause::AddColumn { column, .. } => {
+                    if let Some(Filler::Generated { value, is_virtual }) = &column.filler {
+                        self.generate(&column.name, value, *is_virtual)?;
+                    }
+                }
+                Clause::Like { table, parts } => self.copy_rules(table, parts)?,
+                _ => {}
             }
         }
+        self.check_generations()?;
         self.add_constraints(&constraints)?;
         for clause in clauses {
-            if let Clause::ValidateConstraint { name } = clause {
-                self.validate_constraint(name)?;
+            match clause {
+                Clause::ValidateConstraint { name } => self.validate_constraint(name)?,
+                Clause::RetimeConstraint { name, timing } => self.retime(name, *timing)?,
+                _ => {}
             }
         }
         clauses.iter().try_for_each(|clause| self.change_identity(clause))
@@ -119,7 +151,16 @@ impl<'d, 'a> Draft<'d, 'a> {
     }
 
     fn row_scope(&self) -> RowScope<'_> {
-        RowScope { scope: self.planner.scope, table: self.table, columns: &self.schema.columns }
+        RowScope { scope: self.planner.scope, table: &self.table, columns: &self.schema.columns }
+    }
+
+    /// Whether an object in the table's schema has this name.
+    fn is_taken(&self, name: &str) -> bool {
+        self.planner.is_taken(&SqlName::of(self.stored).sibling(name))
+    }
+
+    fn ids(&self, names: &[String]) -> Result<Vec<ColumnId>> {
+        names.iter().map(|name| self.column(name).map(|column| column.id)).collect()
     }
 
     fn column(&self, name: &str) -> Result<&Column> {

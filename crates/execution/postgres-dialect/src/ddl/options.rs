@@ -11,9 +11,10 @@ use breccia_types::{Partition, TableKind, TableOptions};
 use crate::syntax::ddl::tree::TableOption;
 use crate::syntax::{Parser, tokenize};
 
-/// The beginnings of the names of PostgreSQL's own options.
-const FOREIGN_PREFIXES: &[&str] =
-    &["autovacuum_", "log_autovacuum_", "oids", "parallel_", "toast", "user_catalog_", "vacuum_"];
+/// The beginnings of the names of PostgreSQL's hints for its storage and its planner.
+const HINT_PREFIXES: &[&str] =
+    &["autovacuum_", "fillfactor", "log_autovacuum_", "parallel_", "toast", "vacuum_"];
+
 const DAY_MICROS: i64 = 86_400_000_000;
 
 #[derive(Default)]
@@ -37,6 +38,11 @@ impl Options {
             }
         }
         Ok(options)
+    }
+
+    /// Whether no result depends on an option.
+    pub(super) fn is_hint(name: &str) -> bool {
+        HINT_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
     }
 
     /// Returns the partition rule that the options select for a table with this schema.
@@ -85,10 +91,11 @@ impl Options {
             "changes" => return Err(invalid("between one second and ten years")),
             "typed" if flag()? => {}
             "typed" => return Err(Error::unsupported("typed = false")),
-            // No result depends on this hint, which `pgbench` always gives.
             "fillfactor" if matches!(value.parse::<u8>(), Ok(10..=100)) => {}
             "fillfactor" => return Err(invalid("between 10 and 100")),
-            _ if FOREIGN_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => {
+            _ if Self::is_hint(name) => {}
+            "oids" if !flag()? => {}
+            "oids" | "user_catalog_table" => {
                 return Err(Error::unsupported(format_args!("the option \"{name}\"")));
             }
             _ => {

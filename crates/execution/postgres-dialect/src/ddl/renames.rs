@@ -1,82 +1,122 @@
-//! Renames tables, indexes and sequences.
+//! Renames objects, and moves them to other schemas.
 
-use std::sync::Arc;
+use breccia_postgres_values::{Enum, Error, Result, SqlState};
+use breccia_schema::{Alteration, Commented, Object};
+use breccia_types::sql_name::SqlName;
 
-use breccia_postgres_values::{Error, Result, SqlState};
-use breccia_schema::Alteration;
-use breccia_types::table::check_name;
-
-use super::indexes::secondary_index;
-use super::names::{duplicate_relation, object_name, user_table};
-use super::tables::{alter, schema_to_alter};
-use super::{Action, Planner};
-use crate::UserTable;
-use crate::catalog::{IndexRelation, Relation};
-use crate::syntax::ast::Name;
+use super::dependents::own_sequences;
+use super::names::{
+    Found, check_storable, duplicate_relation, is_temporary_name, object_name, sequence_of,
+};
+use super::{Action, IndexName, Planner, Table};
+use crate::catalog::{IndexRelation, OnCommit, Relation};
 
 impl Planner<'_> {
-    /// As in PostgreSQL, `alter table` and `alter index` rename a relation of any kind.
-    pub(super) fn rename(
-        &mut self,
-        tag: &str,
-        name: &Name,
-        if_exists: bool,
-        to: &str,
-    ) -> Result<Action> {
-        let relation = match self.relation(name, "relation", SqlState::UNDEFINED_TABLE) {
-            Ok(relation) => relation,
-            Err(error) => return self.skip(error, if_exists).map(|()| Action::Nothing),
-        };
-        self.scope.catalog.check_unambiguous(&name.last)?;
-        if tag == "ALTER SEQUENCE" && !matches!(relation, Relation::Sequence(_)) {
-            let message = format!("\"{name}\" is not a sequence");
-            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
-        }
-        if self.has_relation(to) {
-            return Err(duplicate_relation(to));
-        }
-        match relation {
-            Relation::Index(index) => rename_index(index, to),
-            Relation::Sequence(sequence) => {
-                let naming = sequence_name(&sequence.table.name, &sequence.column, to.to_owned());
-                alter(&sequence.table, naming)
+    pub(super) fn rename(&mut self, found: &Found<'_>, to: &str) -> Result<()> {
+        let old = found.stored_name();
+        let new = SqlName::of(&old).sibling(to);
+        match found {
+            Found::Namespace(stored) => self.rename_namespace(stored, to),
+            _ if self.is_taken(&new) => Err(duplicate_relation(to)),
+            Found::Index(index) => self.rename_index(index, to),
+            Found::Sequence(sequence) if !sequence.is_standalone() => {
+                let naming =
+                    sequence_name(&sequence.table.bare_name(), &sequence.column, to.into());
+                self.plan.alter(&sequence.table, naming);
+                self.retarget(&old, &new)
             }
-            Relation::Table(_) | Relation::System(_) => rename_table(user_table(relation)?, to),
+            Found::Sequence(sequence) => self.move_object(&sequence.table, &new),
+            Found::Table(table) => self.move_object(table, &new),
         }
     }
-}
 
-fn rename_table(table: &Arc<UserTable>, to: &str) -> Result<Action> {
-    check_name(to)
-        .map_err(|error| Error::new(SqlState::FEATURE_NOT_SUPPORTED, error.to_string()))?;
-    let identities = table.typed_columns().iter().filter(|column| column.identity.is_some());
-    let namings = Vec::from_iter(identities.map(|column| {
-        let derived = || object_name(&table.name, &column.name, "seq");
-        sequence_name(to, &column.name, column.sequence.clone().unwrap_or_else(derived))
-    }));
-    let schema = table.schema.as_ref().map(|_| schema_to_alter(table)?.alter(&namings));
-    let schema = schema.transpose()?.map(Box::new);
-    Ok(Action::RenameTable { table: Arc::clone(table), to: to.to_owned(), schema })
+    pub(super) fn set_schema(&mut self, found: &Found<'_>, schema: &str) -> Result<()> {
+        let table = match found {
+            Found::Table(table) => table,
+            Found::Sequence(it) if it.table.object() == Some(&Object::Sequence(None)) => &it.table,
+            _ => return Err(Error::unsupported("moving a part of a table to another schema")),
+        };
+        let namespace = self.namespace(schema)?;
+        if is_temporary_name(&namespace) || is_temporary_name(&table.name) {
+            return Err(Error::unsupported("moving an object into or out of a temporary schema"));
+        }
+        let owned = self.owned_sequences(&table.name);
+        for table in owned.iter().map(|(sequence, _)| sequence).chain([table]) {
+            let new = SqlName::of(&namespace).sibling(&table.bare_name());
+            if new == table.name {
+                continue;
+            }
+            if self.is_taken(&new) {
+                let name = table.bare_name();
+                let message = format!("relation \"{name}\" already exists in schema \"{schema}\"");
+                return Err(Error::new(SqlState::DUPLICATE_TABLE, message));
+            }
+            self.move_object(table, &new)?;
+        }
+        Ok(())
+    }
+
+    fn move_object(&mut self, table: &Table, to: &str) -> Result<()> {
+        check_storable(to)?;
+        if is_temporary_name(to) {
+            let session = self.scope.session;
+            session.on_commit(to, session.on_commit(&table.name, OnCommit::PreserveRows));
+        }
+        self.relocate(table, to)
+    }
+
+    /// Gives an object another stored name. Its sequences keep theirs within the schema.
+    pub(super) fn relocate(&mut self, table: &Table, to: &str) -> Result<()> {
+        self.plan.edit(table).new_name = Some(to.to_owned());
+        let new = SqlName::of(to);
+        for (column, stored) in own_sequences(table) {
+            let name = sequence_of(&table.bare_name(), column);
+            let moved = new.sibling(&name);
+            self.plan.alter(table, sequence_name(&new.name, &column.name, name));
+            if moved != stored {
+                self.retarget(&stored, &moved)?;
+            }
+        }
+        if let Some(Object::Enum(ty)) = table.object()
+            && let Some(old) = ty.enumeration()
+        {
+            let (schema, name) = (new.schema.to_string(), new.name.to_string());
+            self.redefine_enum(table, Enum { schema, name, ..old.clone() }.into_type());
+        }
+        if new.name.is_empty() { Ok(()) } else { self.retarget(&table.name, to) }
+    }
+
+    fn rename_index(&mut self, index: &IndexRelation, to: &str) -> Result<()> {
+        let table = &index.table;
+        if let Some(from) = index.name_in_schema() {
+            self.plan
+                .alter(table, Alteration::RenameConstraint { from: from.into(), to: to.into() });
+            return Ok(());
+        }
+        let name = index.stored_name().ok_or_else(|| Error::unsupported("renaming this index"))?;
+        if table.indexes.iter().any(|it| it.name == name && it.columns.join(",") == to) {
+            return Err(Error::unsupported("renaming an index to the name of its column"));
+        }
+        if let Some(text) = self.take_comment(index) {
+            let on = Commented::Index(to.to_owned());
+            self.plan.alter(table, Alteration::SetComment { on, text: Some(text) });
+        }
+        let index = IndexName { table: table.name.clone(), name: name.to_owned() };
+        self.plan.then(Action::RenameIndex { index, to: to.to_owned() });
+        Ok(())
+    }
+
+    /// Removes and returns the comment on an index of the shards.
+    pub(super) fn take_comment(&mut self, index: &IndexRelation) -> Option<String> {
+        let on = Commented::Index(Relation::Index(index).name().into_owned());
+        let text = index.table.schema.as_ref()?.comment(&on)?.to_owned();
+        self.plan.alter(&index.table, Alteration::SetComment { on, text: None });
+        Some(text)
+    }
 }
 
 /// Gives a name to the sequence of a column. The schema stores only a name that is not derived.
 pub(super) fn sequence_name(table: &str, column: &str, name: String) -> Alteration {
     let name = Some(name).filter(|name| *name != object_name(table, column, "seq"));
     Alteration::NameSequence { column: column.to_owned(), name }
-}
-
-fn rename_index(index: &IndexRelation, to: &str) -> Result<Action> {
-    if let Some(from) = index.name_in_schema() {
-        let renaming = Alteration::RenameConstraint { from: from.into(), to: to.into() };
-        return alter(&index.table, renaming);
-    }
-    if index.stored_name().is_none() {
-        return Err(Error::unsupported("renaming this index"));
-    }
-    let renamed = secondary_index(Relation::Index(index))?;
-    let mut own = index.table.indexes.iter().filter(|it| it.name == renamed.name);
-    if own.any(|it| it.columns.join(",") == to) {
-        return Err(Error::unsupported("an index with the name of its column"));
-    }
-    Ok(Action::RenameIndex { index: renamed, to: to.to_owned() })
 }

@@ -3,47 +3,37 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use breccia_postgres_values::{Error, Result, SqlState, Type, quote_identifier};
-use breccia_schema::{Alteration, Change, Column, ColumnId, Key, Schema};
-use breccia_types::Partition;
-use breccia_types::table::check_name;
+use breccia_postgres_values::{Error, Result, SqlState, Type};
+use breccia_schema::{Change, Column, ColumnId, Key, Object, Schema};
 
 use super::draft::Draft;
-use super::identities::restart_column;
-use super::names::{duplicate_relation, object_name};
+use super::links::expiring_parent;
+use super::names::{describe, is_temporary_name, object_name};
 use super::options::Options;
-use super::{Action, NewTable, Planner, SchemaChange};
+use super::plan::schema_to_alter;
+use super::{Action, NewTable, Planner, SchemaChange, Table};
+use crate::Analyzed;
+use crate::catalog::OnCommit;
 use crate::syntax::ddl::tree::{Clause, CreateTable, TableOption};
 use crate::syntax::syntax_error;
-use crate::{Analyzed, UserTable};
 
 impl Planner<'_> {
     pub(super) fn create_table(
         &mut self,
         create: &CreateTable,
         parameters: &[Option<Type>],
-    ) -> Result<Action> {
+    ) -> Result<()> {
         let source = create.source.as_ref();
         let query =
             source.map(|it| crate::analyze(&it.query, parameters, &self.scope)).transpose()?;
-        self.check_placement(&create.name)?;
-        let name = create.name.last.clone();
-        if self.has_relation(&name) {
-            self.skip(duplicate_relation(&name), create.if_not_exists)?;
-            return Ok(Action::Nothing);
-        }
-        check_name(&name)
-            .map_err(|error| Error::new(SqlState::FEATURE_NOT_SUPPORTED, error.to_string()))?;
+        let Some(name) = self.new_name(&create.name)? else { return Ok(()) };
         let given = Options::read(&create.options)?;
+        let blank = |columns| Schema::new(columns, Vec::new(), Key::Generated);
         let schema = match source.zip(query.as_ref()) {
-            Some((source, query)) => schema_of(query, &source.names)?,
+            Some((source, query)) => blank(columns_of_query(query, &source.names)?)?,
             None => {
-                let Schema { columns, checks, key, uniques, last_unique_id, .. } =
-                    Draft::of(self, &name, None, &create.clauses)?.schema;
-                let schema =
-                    Schema { uniques, last_unique_id, ..Schema::new(columns, checks, key)? };
-                schema.validate()?;
-                schema
+                let draft = Draft::of(self, &name, None, blank(Vec::new())?, &create.clauses)?;
+                draft.schema.completed()?
             }
         };
         if schema.columns.is_empty() {
@@ -53,90 +43,84 @@ impl Planner<'_> {
         let Options { table: mut options, feed, .. } = given;
         options.partition = partition;
         options.check().map_err(|error| Error::invalid_parameter(error.to_string()))?;
+        let expires = options.ttl.or(options.retention.keep_for).is_some();
+        if expires && !schema.referrers.is_empty() {
+            return Err(expiring_parent(&create.name.name.last));
+        }
+        if is_temporary_name(&name) {
+            self.scope.session.on_commit(&name, create.on_commit);
+        } else if create.on_commit != OnCommit::PreserveRows {
+            let message = "ON COMMIT can only be used on temporary tables";
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
+        self.use_types(&name, &schema)?;
         let query = query.filter(|_| source.is_some_and(|source| source.has_data)).map(Arc::new);
-        Ok(Action::CreateTable(Box::new(NewTable { name, schema, options, feed, query })))
+        self.plan.created.push(NewTable { name, schema, options, feed, query });
+        Ok(())
     }
 
-    pub(super) fn alter_table(
-        &mut self,
-        table: &Arc<UserTable>,
-        clauses: &[Clause],
-    ) -> Result<Action> {
+    pub(super) fn alter_table(&mut self, table: &Table, clauses: &[Clause]) -> Result<()> {
         if let [Clause::SetOptions(options)] = clauses {
-            return set_options(table, options);
+            let action = set_options(table, options)?;
+            action.into_iter().for_each(|action| self.plan.then(action));
+            return Ok(());
         }
-        if let [Clause::Restart { column, next }] = clauses {
-            return restart_column(table, column, *next);
+        let only_describes = |it| matches!(it, &Clause::RenameColumn { .. } | &Clause::Hint(_));
+        if table.object().and_then(Object::view).is_some() && !clauses.iter().all(only_describes) {
+            let message = format!("this action cannot be performed on {}", describe(table));
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
-        let before = schema_to_alter(table)?;
-        let draft = Draft::of(self, &table.name, Some(before), clauses)?;
-        if draft.schema.columns.is_empty() {
+        self.redraft(table, clauses, false)?;
+        if table.object() == Some(&Object::Domain) { self.spread_domain(table) } else { Ok(()) }
+    }
+
+    /// Applies clauses to a table, and their consequences to other objects.
+    pub(super) fn redraft(
+        &mut self,
+        table: &Table,
+        clauses: &[Clause],
+        is_entailed: bool,
+    ) -> Result<()> {
+        let before = self.plan.schema(table)?;
+        let draft = Draft::of(self, &table.name, Some((table, &before)), before.clone(), clauses)?;
+        let Draft { schema, alterations, computed, .. } = draft;
+        if schema.columns.is_empty() {
             return Err(Error::unsupported("a table without columns"));
         }
-        let schema = before.alter(&draft.alterations)?;
-        if draft.alterations.is_empty() {
-            return Ok(Action::Nothing);
-        }
-        let partition = match &schema.change {
-            // A shard key ends with its primary key, but any other rule was chosen.
-            Some(Change::Rekey { target })
-                if !has_same_key(before, target)
-                    && (table.partition == Partition::WholeKey
-                        || table.partition.is_shard_key()) =>
-            {
-                target.default_partition()
+        let removal = clauses.iter().find_map(|clause| match clause {
+            Clause::DropColumn { name, cascades, .. } => {
+                Some((format!("column {name} of"), *cascades))
             }
-            _ => table.partition,
-        };
-        let change =
-            SchemaChange { partition, computed: draft.computed, ..change_to(table, schema) };
-        Ok(Action::Alter(Box::new(change)))
+            Clause::DropConstraint { name, cascades, .. } => {
+                Some((format!("constraint {name} on"), *cascades))
+            }
+            _ => None,
+        });
+        let (part, cascades) = removal.unwrap_or_default();
+        let needed = format!("{part} {}", describe(table));
+        let unlinking = self.unlink(table, &before, Some(&schema), (&needed, cascades))?;
+        let edit = if is_entailed { self.plan.entailed_edit(table) } else { self.plan.edit(table) };
+        edit.alterations.extend(alterations.into_iter().chain(unlinking));
+        edit.computed.extend(computed);
+        self.use_types(&table.name, &schema)?;
+        self.follow_columns(table, [&before, &schema], cascades)
     }
-}
-
-/// Plans a change of a table's schema that another statement than `alter table` makes.
-pub(super) fn alter(table: &Arc<UserTable>, alteration: Alteration) -> Result<Action> {
-    let schema = schema_to_alter(table)?.alter(&[alteration])?;
-    Ok(Action::Alter(Box::new(change_to(table, schema))))
-}
-
-fn change_to(table: &Arc<UserTable>, schema: Schema) -> SchemaChange {
-    let computed = BTreeMap::new();
-    SchemaChange { table: Arc::clone(table), schema, partition: table.partition, computed }
-}
-
-fn has_same_key(one: &Schema, other: &Schema) -> bool {
-    let [one, other] = [one, other].map(|schema| {
-        let ids = schema.key.columns().into_iter();
-        Vec::from_iter(ids.map(|id| (id, schema.column_with_id(id).map(|column| column.ty))))
-    });
-    one == other
 }
 
 /// Plans a copy of the table that has the same columns, but another partition rule.
-fn set_shard_key(table: &Arc<UserTable>, options: &Options) -> Result<Action> {
+fn set_shard_key(table: &Table, options: &Options) -> Result<Option<Action>> {
     let mut schema = schema_to_alter(table)?.alter(&[])?;
     let partition = options.partition(&schema)?;
     if partition == table.partition {
-        return Ok(Action::Nothing);
+        return Ok(None);
     }
     schema.change = Some(Change::Rekey { target: Box::new(schema.clone()) });
-    Ok(Action::Alter(Box::new(SchemaChange { partition, ..change_to(table, schema) })))
+    let (table, computed) = (Arc::clone(table), BTreeMap::new());
+    Ok(Some(Action::Alter(Box::new(SchemaChange { table, schema, partition, computed }))))
 }
 
-pub(super) fn schema_to_alter(table: &UserTable) -> Result<&Schema> {
-    // The caller can wait for the change in progress, if the error names its table.
-    if let Some(schema) = table.schema.as_deref().filter(|schema| schema.change.is_some()) {
-        schema.alter(&[]).map_err(|error| error.with_table(&table.name))?;
-    }
-    table.schema.as_deref().ok_or_else(|| {
-        let name = quote_identifier(&table.name);
-        let hint = format!("Convert it first: ALTER TABLE {name} SET (typed = true).");
-        Error::unsupported("altering a table without a schema").with_hint(hint)
-    })
-}
-
-fn schema_of(query: &Analyzed, names: &[String]) -> Result<Schema> {
+/// Returns the columns that store the result of a query. `names` replace the first of its own.
+pub(super) fn columns_of_query(query: &Analyzed, names: &[String]) -> Result<Vec<Column>> {
     let mut names = names.iter();
     let mut columns = Vec::new();
     for (id, output) in (1..=u16::MAX).map(ColumnId).zip(&query.query.outputs) {
@@ -146,25 +130,27 @@ fn schema_of(query: &Analyzed, names: &[String]) -> Result<Schema> {
     if names.next().is_some() {
         return Err(syntax_error("the table has more column names than the query has columns"));
     }
-    Schema::new(columns, Vec::new(), Key::Generated)
+    Ok(columns)
 }
 
 /// Each option is changed by a command of its own, so only one at a time can be atomic.
-fn set_options(table: &Arc<UserTable>, options: &[TableOption]) -> Result<Action> {
+fn set_options(table: &Table, options: &[TableOption]) -> Result<Option<Action>> {
     let given = Options::read(options)?;
     let names = options.iter().map(|option| option.name.as_str());
-    match names.filter(|name| *name != "fillfactor").collect::<Vec<_>>().as_slice() {
-        [] => Ok(Action::Nothing),
-        ["changes"] => Ok(Action::SetFeed { table: table.name.clone(), retention: given.feed }),
+    match names.filter(|name| !Options::is_hint(name)).collect::<Vec<_>>().as_slice() {
+        [] => Ok(None),
+        ["changes"] => {
+            Ok(Some(Action::SetFeed { table: table.name.clone(), retention: given.feed }))
+        }
         ["shard_key"] => set_shard_key(table, &given),
         ["partition"] => Err(Error::unsupported("changing the option \"partition\"")
             .with_hint("Set the option shard_key instead.")),
         ["typed"] => match &table.schema {
             // This fails during a conversion, which may still be abandoned.
-            Some(schema) => schema.alter(&[]).map(|_| Action::Nothing),
+            Some(schema) => schema.alter(&[]).map(|_| None),
             None => {
-                let key_name = object_name(&table.name, "", "pkey");
-                Ok(Action::Convert { table: Arc::clone(table), key_name })
+                let key_name = object_name(&table.bare_name(), "", "pkey");
+                Ok(Some(Action::Convert { table: Arc::clone(table), key_name }))
             }
         },
         [name] => Err(Error::unsupported(format_args!("changing the option \"{name}\""))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use breccia_postgres_values::Context;
-use breccia_schema::{Column, DefaultKind};
+use breccia_schema::{Column, DefaultKind, Schema};
 use breccia_types::{Partition, TableKind};
 
 use super::*;
@@ -26,16 +26,22 @@ impl Tables {
 
     fn plan(&self, sql: &str) -> Result<Ddl> {
         let scope = Scope { catalog: &self.catalog(), session: &ANN, context: &self.context };
-        analyze(&DdlSyntax::from_tokens(&syntax::tokenize(sql)?)?, &[], &scope)
+        analyze(&DdlSyntax::parse(sql)?, &[], &scope)
     }
 
     fn run(&mut self, sql: &str) -> Result<Vec<String>> {
         if sql.starts_with("select") {
             return Ok(ANN.query(&self.catalog(), sql));
         }
-        let Ddl { action, notices } = self.plan(sql)?;
+        let Ddl { steps, notices } = self.plan(sql)?;
+        steps.into_iter().for_each(|step| self.apply(step.action));
+        Ok(notices.iter().map(|notice| format!("notice {}", notice.state())).collect())
+    }
+
+    fn apply(&mut self, action: Action) {
         self.last_id += 1;
         match action {
+            Action::DropTables(names) => self.by_name.retain(|name, _| !names.contains(name)),
             Action::CreateTable(table) => {
                 self.install(&table.name, table.schema, table.options.partition)
             }
@@ -53,9 +59,12 @@ impl Tables {
                     self.by_name.get_mut(&table).unwrap().indexes.retain(|it| it.name != name);
                 }
             }
-            other => assert!(matches!(other, Action::Nothing | Action::Analyze(_)), "{sql}"),
+            Action::Analyze(_)
+            | Action::Use(_)
+            | Action::Freeze(_)
+            | Action::CarryCounter { .. } => {}
+            other => panic!("{other:?}"),
         }
-        Ok(notices.iter().map(|notice| format!("notice {}", notice.state())).collect())
     }
 
     fn install(&mut self, name: &str, schema: Schema, partition: Partition) {
@@ -73,7 +82,8 @@ impl Tables {
 }
 
 fn new_table(sql: &str) -> NewTable {
-    let Action::CreateTable(table) = Tables::default().plan(sql).unwrap().action else { panic!() };
+    let mut steps = Tables::default().plan(sql).unwrap().steps;
+    let Action::CreateTable(table) = steps.remove(0).action else { panic!() };
     *table
 }
 
@@ -85,8 +95,7 @@ fn errors_notices_and_the_catalog_are_those_of_postgresql() {
 
 #[test]
 fn unique_constraints_and_dumped_identities_are_those_of_postgresql() {
-    // Only Breccia warns that the new sequence has become a default.
-    check_answers(&include_str!("constraints.txt").replace("cache 1\n", "cache 1\nnotice 01000\n"));
+    check_answers(include_str!("constraints.txt"));
 }
 
 fn check_answers(answers: &str) {
@@ -180,17 +189,14 @@ fn a_staged_copy_does_not_hold_the_name_of_an_index_that_its_table_has_dropped()
 }
 
 #[test]
-fn a_sequence_name_that_two_tables_share_is_rejected() {
+fn sequences_get_distinct_names_and_keep_them() {
     let mut tables = Tables::default();
     tables.run("create table cart_item (id serial)").unwrap();
-    tables.plan("alter sequence cart_item_id_seq restart").unwrap();
     tables.run("create table cart (item_id serial)").unwrap();
-    tables.plan("alter sequence cart_item_id_seq1 restart").unwrap();
-    tables.run("create table shelf_item (id serial)").unwrap();
     tables.run("create table shelf (n serial)").unwrap();
     tables.run("alter table shelf rename n to item_id").unwrap();
-    let error = tables.run("alter sequence shelf_item_id_seq restart").unwrap_err();
-    assert_eq!(error.state(), SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
+    let names = tables.run("select relname from pg_class where relkind = 'S' order by 1").unwrap();
+    assert_eq!(names, ["cart_item_id_seq", "cart_item_id_seq1", "shelf_n_seq"]);
 }
 
 #[test]
@@ -198,56 +204,37 @@ fn unsupported_features_are_rejected_by_name() {
     let mut tables = Tables::default();
     tables.run("create table t (id int primary key, n int, w timestamp)").unwrap();
     for (sql, feature) in [
-        ("create table u (a int references t)", "foreign key"),
-        ("create table u (a int, unique nulls not distinct (a))", "NULLS NOT DISTINCT"),
+        ("create table u (a int references t match partial)", "MATCH PARTIAL"),
+        ("create table u (a int references t not enforced)", "NOT ENFORCED"),
         ("create table u (a int unique deferrable)", "DEFERRABLE"),
-        ("create sequence t_n_seq as integer", "CREATE SEQUENCE"),
-        ("alter table t owner to ann", "OWNER TO"),
-        ("create table u (a int generated always as (1) stored)", "generated column"),
-        ("create table u (a int generated always as identity (increment by 2))", "increment"),
         ("create table u (a int primary key deferrable)", "DEFERRABLE"),
-        ("create table u (a int default nextval('s'))", "nextval"),
+        ("create table u (a int primary key references u) with (ttl = '1d')", "expiring"),
+        ("create table u (a text collate \"de-x-icu\")", "collation"),
         ("create table u (a timestamptz check (a < now()))", "now"),
         ("create table u (a int) partition by hash (a)", "PARTITION BY"),
-        ("create table u (a int) with (autovacuum_enabled = off)", "autovacuum_enabled"),
-        ("create table u (like t)", "LIKE"),
-        ("create temporary table u (a int)", "TEMPORARY TABLE"),
-        ("create or replace view v as select 1", "CREATE VIEW"),
+        ("create table u (a int) inherits (t)", "INHERITS"),
+        ("create view v as table t with check option", "CHECK OPTION"),
+        ("create view v with (security_barrier) as table t", "security_barrier"),
+        ("create type pair as (a int, b int)", "composite"),
         ("create trigger g after insert on t execute function f()", "TRIGGER"),
-        ("create unique index on t (n) where n > 0", "WHERE"),
-        ("create index on t (n) where n > 0", "WHERE"),
-        ("create index on t (abs(n))", "expression"),
+        ("create index on t using gin (n)", "gin"),
+        ("create extension postgis", "postgis"),
+        ("create database d template other", "template"),
+        ("create role r valid until 'tomorrow'", "VALID UNTIL"),
         ("alter table t add not null n not valid", "NOT VALID"),
+        ("alter table t disable trigger all", "DISABLE"),
+        ("alter table t enable row level security", "ROW LEVEL SECURITY"),
         ("alter table t set (ttl = '1d')", "ttl"),
         ("alter table t set (changes = '1d'), drop n", "options"),
         ("alter table t reset (typed)", "typed"),
-        ("grant select on t to ann", "GRANT"),
+        ("grant insert on t to ann", "INSERT"),
+        ("grant select (n) on t to ann", "columns"),
+        ("grant select on t to public", "PUBLIC"),
+        ("grant select on t to ann with grant option", "GRANT OPTION"),
     ] {
         let error = tables.plan(sql).unwrap_err();
         assert_eq!(error.state(), SqlState::FEATURE_NOT_SUPPORTED, "{sql}: {error}");
         assert!(error.message().contains(feature), "{sql}: {error}");
-    }
-}
-
-#[test]
-fn setval_with_literals_restarts_a_counter() {
-    let mut tables = Tables::default();
-    tables.run("create table \"T\" (id smallserial)").unwrap();
-    for (arguments, expected) in [
-        ("7", "8"),
-        ("7, true", "8"),
-        ("7, false", "7"),
-        ("0", "22003"),
-        ("32768", "22003"),
-        ("32767", "0A000"),
-        ("7 + 1", "0A000"),
-    ] {
-        let sql = format!("select pg_catalog.setval('public.\"T_id_seq\"', {arguments})");
-        let found = match tables.plan(&sql).map(|ddl| ddl.action) {
-            Ok(Action::RestartIdentity { next, .. }) => next.unwrap().to_string(),
-            other => other.unwrap_err().state().to_string(),
-        };
-        assert_eq!(found, expected, "{sql}");
     }
 }
 

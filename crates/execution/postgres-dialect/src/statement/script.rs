@@ -44,7 +44,7 @@ impl Part {
         let mut held = meter::Hold::default();
         while let Some(token) = reader.read()? {
             if token.symbol() == ";" {
-                part.push(&tokens)?;
+                part.push(&tokens, text)?;
                 tokens.clear();
                 token_bytes = 0;
             } else if tokens.is_empty() && part.size_bytes >= bytes_max {
@@ -57,15 +57,15 @@ impl Part {
                 tokens.push(token);
             }
         }
-        part.push(&tokens)?;
+        part.push(&tokens, text)?;
         Ok(part)
     }
 
-    fn push(&mut self, tokens: &[Token]) -> Result<()> {
+    fn push(&mut self, tokens: &[Token], text: &str) -> Result<()> {
         if tokens.is_empty() {
             return Ok(());
         }
-        self.statements.push(match statement(tokens) {
+        self.statements.push(match statement(tokens, text) {
             Ok(statement) => statement,
             Err(error) if error.state() == SqlState::SYNTAX_ERROR => {
                 return Err(add_hint(error, tokens));

@@ -1,50 +1,62 @@
-//! The grammar of the statements that define tables and indexes.
+//! The grammar of the statements that define objects.
 
 mod clauses;
 mod columns;
+mod indexes;
+mod objects;
+pub(crate) mod roles;
+mod sequences;
 pub(crate) mod tree;
 
-use breccia_postgres_values::{Error, Result, Type};
+use breccia_postgres_values::{Error, Result};
 use breccia_types::lock::TableMode;
 
 use super::ast::{Name, Node};
 use super::{Parser, QuerySyntax, Token, TokenKind, syntax_error, tokenize};
-use tree::{CreateIndex, CreateTable, Source, Statement, TableOption, Target};
+use crate::catalog::OnCommit;
+use tree::{CreateTable, Kind, NewName, Source, Statement, TableOption, Target};
 
 /// The other phrases that can follow `create`, `alter` or `drop`.
 const OTHER_OBJECTS: &str = "access method,aggregate,cast,collation,constraint trigger,conversion,\
-    database,default conversion,default privileges,domain,event trigger,extension,\
-    foreign data wrapper,foreign table,function,global temporary,group,index,language,large object,\
-    local temporary,materialized view,operator,owned,policy,procedure,publication,recursive view,\
-    role,routine,rule,schema,sequence,server,statistics,subscription,system,tablespace,temp table,\
-    temp,temporary table,temporary,text search,transform,trigger,type,unlogged table,\
-    unlogged,user,view";
+    default conversion,event trigger,foreign data wrapper,foreign table,function,language,\
+    large object,operator,owned,policy,procedure,publication,recursive view,routine,rule,server,\
+    statistics,subscription,system,tablespace,text search,transform,trigger,user mapping";
+
+/// What to do instead of using a feature whose name contains a phrase.
+const ALTERNATIVES: &[(&str, &str)] = &[
+    ("partition", "Use one table, which is sharded. The option ttl removes old rows."),
+    ("inherit", "Use CREATE TABLE … (LIKE …), and a view with UNION ALL."),
+    ("text search", "Use LIKE or a regular expression, or feed a search engine with changes."),
+    ("owned", "DROP ROLE also removes the role's permissions."),
+    ("publication", "Use a change feed, or pg_dump."),
+    ("row level security", "Grant a permission on a key prefix with `breccia user grant`."),
+    ("policy", "Grant a permission on a key prefix with `breccia user grant`."),
+    ("disable", "Constraints cannot be turned off. Make a foreign key DEFERRABLE instead."),
+];
 
 const HINT_OPTIONS: &str = "analyse,analyze,buffer_usage_limit,disable_page_skipping,freeze,full,\
     index_cleanup,only_database_stats,parallel,process_main,process_toast,skip_database_stats,\
     skip_locked,truncate,verbose";
 
-pub(crate) fn statement(tokens: &[Token]) -> Result<Statement> {
+/// `text` is the text to which the tokens refer.
+pub(crate) fn statement(tokens: &[Token], text: &str) -> Result<Statement> {
     let parser = &mut Parser::new(tokens)?;
-    let statement = match parser.advance() {
-        "create" if parser.eat("table") => Statement::CreateTable(create_table(parser)?),
-        "create" if matches!(parser.peek(), "index" | "unique") => {
-            Statement::CreateIndex(create_index(parser)?)
+    let verb = parser.advance();
+    if matches!(verb, "create" | "alter" | "drop") {
+        reject(parser, verb, OTHER_OBJECTS)?;
+    }
+    let statement = match verb {
+        "create" | "alter" | "drop"
+            if matches!(parser.peek(), "role" | "user" | "group" | "default") =>
+        {
+            Statement::Role(roles::definition(parser, verb)?)
         }
-        "create" if parser.eat("sequence") => create_sequence(parser)?,
-        "alter" if parser.eat("index") => alter_index(parser)?,
-        "alter" if parser.eat("table") => alter_table(parser)?,
-        "alter" if parser.eat("sequence") => alter_sequence(parser)?,
-        "drop" if matches!(parser.peek(), "table" | "index") => drop_relations(parser)?,
-        verb @ ("create" | "alter" | "drop") => {
-            parser.eat("or replace");
-            reject(parser, verb, OTHER_OBJECTS)?;
-            return Err(parser.unexpected());
-        }
-        "select" => set_value(parser).ok_or_else(|| {
-            Error::unsupported("setval with other clauses or arguments than literals")
-                .with_hint("Compute the number first, or use ALTER SEQUENCE … RESTART WITH.")
-        })?,
+        "create" => create(parser, text)?,
+        "alter" => objects::alter(parser)?,
+        "drop" => objects::removal(parser)?,
+        "grant" | "revoke" => Statement::Role(roles::grant(parser, verb == "grant")?),
+        "comment" => objects::comment(parser)?,
+        "refresh" => objects::refresh(parser)?,
         "truncate" => truncate(parser)?,
         "lock" => lock(parser)?,
         "vacuum" => hint(parser, "VACUUM", &["full", "freeze", "verbose", "analyze", "analyse"])?,
@@ -53,6 +65,59 @@ pub(crate) fn statement(tokens: &[Token]) -> Result<Statement> {
     };
     parser.finish()?;
     Ok(statement)
+}
+
+fn create(parser: &mut Parser<'_>, text: &str) -> Result<Statement> {
+    if matches!(parser.peek(), "index" | "unique") {
+        return indexes::create(parser).map(Statement::CreateIndex);
+    }
+    let replaces = parser.eat("or replace");
+    eat_any(parser, &["global", "local"]);
+    let is_temporary = eat_any(parser, &["temp", "temporary"]);
+    // A table that survives a crash keeps every promise of an unlogged one.
+    parser.eat("unlogged");
+    reject(parser, "create", OTHER_OBJECTS)?;
+    let kind = objects::kind(parser)?;
+    let may_be_temporary = matches!(kind, Kind::Table | Kind::View | Kind::Sequence);
+    if (replaces && kind != Kind::View) || (is_temporary && !may_be_temporary) {
+        return Err(syntax_error(format!("a {} cannot be created in this way", kind.noun())));
+    }
+    if matches!(kind, Kind::Schema | Kind::Database | Kind::Extension) {
+        return objects::create_unqualified(parser, kind);
+    }
+    let if_not_exists = parser.eat("if not exists");
+    let name = NewName { name: relation_name(parser)?, if_not_exists, is_temporary };
+    match kind {
+        Kind::Table => create_table(parser, name).map(Statement::CreateTable),
+        Kind::Sequence => {
+            Ok(Statement::CreateSequence { name, options: sequences::options(parser)? })
+        }
+        Kind::Type => objects::create_enum(parser, name),
+        Kind::Domain => objects::create_domain(parser, name),
+        _ => objects::create_view(parser, name, (kind, replaces), text),
+    }
+}
+
+fn eat_any(parser: &mut Parser<'_>, phrases: &[&str]) -> bool {
+    phrases.iter().any(|phrase| parser.eat(phrase))
+}
+
+fn string(parser: &mut Parser<'_>) -> Result<String> {
+    parser.take(TokenKind::String).map(str::to_owned).ok_or_else(|| parser.unexpected())
+}
+
+/// Reads a list of names in parentheses, if one comes next.
+fn optional_names(parser: &mut Parser<'_>) -> Result<Vec<String>> {
+    if parser.peek() == "(" { parser.enclosed_list(Parser::identifier) } else { Ok(Vec::new()) }
+}
+
+/// Reads the options of an index or a materialized view, and the only tablespace.
+fn storage_hints(parser: &mut Parser<'_>) -> Result<()> {
+    if parser.ahead(1) == "(" && parser.eat("with") {
+        parser.enclosed_list(option)?;
+    }
+    eat_any(parser, &["tablespace pg_default", "using index tablespace pg_default"]);
+    reject(parser, "", "tablespace,using index tablespace")
 }
 
 /// Parses the stored text of a default or a check.
@@ -69,12 +134,12 @@ fn reject(parser: &mut Parser<'_>, context: &str, phrases: &str) -> Result<()> {
     let position = parser.position();
     let Some(phrase) = phrases.split(',').find(|phrase| parser.eat(phrase)) else { return Ok(()) };
     let feature = format!("{context} {phrase}").to_uppercase();
-    Err(Error::unsupported(feature.trim()).at(position.0))
+    let error = Error::unsupported(feature.trim()).at(position.0);
+    let alternative = ALTERNATIVES.iter().find(|(part, _)| phrase.contains(part));
+    Err(alternative.into_iter().fold(error, |error, (_, hint)| error.with_hint(*hint)))
 }
 
-fn create_table(parser: &mut Parser<'_>) -> Result<CreateTable> {
-    let if_not_exists = parser.eat("if not exists");
-    let name = relation_name(parser)?;
+fn create_table(parser: &mut Parser<'_>, name: NewName) -> Result<CreateTable> {
     reject(parser, "create table", "of,partition of")?;
     let mut names = Vec::new();
     let mut clauses = Vec::new();
@@ -89,27 +154,18 @@ fn create_table(parser: &mut Parser<'_>) -> Result<CreateTable> {
     reject(parser, "create table", "inherits,partition by,using")?;
     let has_options = !parser.eat("without oids") && parser.eat("with");
     let options = if has_options { parser.enclosed_list(option)? } else { Vec::new() };
-    reject(parser, "create table", "on commit,tablespace,as execute")?;
+    let on_commit = if parser.eat("on commit drop") {
+        OnCommit::Drop
+    } else if parser.eat("on commit delete rows") {
+        OnCommit::DeleteRows
+    } else {
+        parser.eat("on commit preserve rows");
+        OnCommit::PreserveRows
+    };
+    parser.eat("tablespace pg_default");
+    reject(parser, "create table", "tablespace,as execute")?;
     let source = if clauses.is_empty() { Some(source(parser, names)?) } else { None };
-    Ok(CreateTable { name, if_not_exists, clauses, options, source })
-}
-
-fn alter_table(parser: &mut Parser<'_>) -> Result<Statement> {
-    let if_exists = parser.eat("if exists");
-    let name = table_name(parser)?;
-    if parser.eat("rename to") {
-        return rename(parser, "ALTER TABLE", name, if_exists);
-    }
-    Ok(Statement::AlterTable { name, if_exists, clauses: clauses::alterations(parser)? })
-}
-
-fn rename(
-    parser: &mut Parser<'_>,
-    tag: &'static str,
-    name: Name,
-    if_exists: bool,
-) -> Result<Statement> {
-    Ok(Statement::Rename { tag, name, if_exists, to: parser.identifier()? })
+    Ok(CreateTable { name, clauses, options, on_commit, source })
 }
 
 fn source(parser: &mut Parser<'_>, names: Vec<String>) -> Result<Source> {
@@ -154,140 +210,11 @@ fn option_value(parser: &mut Parser<'_>) -> Result<String> {
     }
 }
 
-fn create_sequence(parser: &mut Parser<'_>) -> Result<Statement> {
-    let if_not_exists = parser.eat("if not exists");
-    let name = relation_name(parser)?;
-    let ty = if parser.eat("as smallint") {
-        Type::INT2
-    } else if parser.eat("as integer") {
-        Type::INT4
-    } else {
-        parser.eat("as bigint");
-        Type::INT8
-    };
-    Ok(Statement::CreateSequence {
-        name,
-        if_not_exists,
-        ty,
-        start: columns::identity_start(parser)?,
-    })
-}
-
-fn alter_sequence(parser: &mut Parser<'_>) -> Result<Statement> {
-    let if_exists = parser.eat("if exists");
-    let name = relation_name(parser)?;
-    reject_owner(parser)?;
-    if parser.eat("rename to") {
-        return rename(parser, "ALTER SEQUENCE", name, if_exists);
-    }
-    if parser.eat("owned by") {
-        return Ok(Statement::OwnSequence { name, if_exists, column: parser.name()? });
-    }
-    if parser.eat("restart") {
-        let next = restart_value(parser)?;
-        if parser.token().is_none() {
-            return Ok(Statement::RestartSequence { name, if_exists, next });
-        }
-    }
-    Err(parser.unsupported("ALTER SEQUENCE with an action other than RENAME, RESTART or OWNED BY"))
-}
-
-/// Reads the only form of `setval` that is supported, which is the one in dumps.
-fn set_value(parser: &mut Parser<'_>) -> Option<Statement> {
-    parser.eat("pg_catalog .");
-    parser.expect("setval (").ok()?;
-    let tokens = tokenize(parser.take(TokenKind::String)?).ok()?;
-    let mut quoted = Parser::new(&tokens).ok()?;
-    let name = relation_name(&mut quoted).ok()?;
-    quoted.finish().ok()?;
-    parser.expect(",").ok()?;
-    let value = parser.take(TokenKind::Number)?.parse().ok()?;
-    let is_called = parser.eat(", true") || !parser.eat(", false");
-    parser.expect(")").ok()?;
-    parser.token().is_none().then_some(Statement::SetValue { name, value, is_called })
-}
-
-fn reject_owner(parser: &mut Parser<'_>) -> Result<()> {
-    reject(parser, "", "owner to").map_err(|error| {
-        error.with_hint("Tables have no owners. Run pg_dump with --no-owner --no-privileges.")
-    })
-}
-
-fn restart_value(parser: &mut Parser<'_>) -> Result<Option<i64>> {
-    let is_required = parser.eat("with");
-    let sign = ["-", "+"].into_iter().find(|sign| parser.eat(sign)).unwrap_or_default();
-    let Some(digits) = parser.take(TokenKind::Number) else {
-        return if is_required || !sign.is_empty() { Err(parser.unexpected()) } else { Ok(None) };
-    };
-    let number = format!("{sign}{digits}");
-    number.parse().map(Some).map_err(|_| Error::invalid_text(Type::INT8, &number))
-}
-
-fn create_index(parser: &mut Parser<'_>) -> Result<CreateIndex> {
-    let is_unique = parser.eat("unique");
-    parser.expect("index")?;
-    let is_concurrent = parser.eat("concurrently");
-    let if_not_exists = parser.eat("if not exists");
-    let has_name = if_not_exists || parser.peek() != "on";
-    let name = if has_name { Some(parser.identifier()?) } else { None };
-    parser.expect("on")?;
-    let table = table_name(parser)?;
-    if !parser.eat("using btree") && parser.eat("using") {
-        let method = parser.identifier()?;
-        return Err(Error::unsupported(format_args!("the index method {method}")));
-    }
-    let columns = parser.enclosed_list(index_column)?;
-    parser.eat("nulls distinct");
-    reject(parser, "create index", "include,nulls not distinct,with,tablespace,where")?;
-    let target = Target { table, columns };
-    Ok(CreateIndex { name, if_not_exists, is_unique, is_concurrent, target })
-}
-
-fn index_column(parser: &mut Parser<'_>) -> Result<String> {
-    if parser.peek() == "(" || parser.ahead(1) == "(" {
-        return Err(parser.unsupported("an index on an expression"));
-    }
-    let column = parser.identifier()?;
-    parser.eat("asc");
-    parser.eat("nulls last");
-    reject(parser, "create index with", "desc,nulls first")
-        .map_err(|error| error.with_hint("Omit the order. An index serves both directions."))?;
-    if parser.peek() == "collate" || parser.is_identifier() {
-        return Err(parser.unsupported("a collation or an operator class in an index"));
-    }
-    Ok(column)
-}
-
-fn alter_index(parser: &mut Parser<'_>) -> Result<Statement> {
-    let if_exists = parser.eat("if exists");
-    if parser.peek() != "all" {
-        let name = relation_name(parser)?;
-        if parser.eat("rename to") {
-            return rename(parser, "ALTER INDEX", name, if_exists);
-        }
-    }
-    Err(parser.unsupported("ALTER INDEX with an action other than RENAME"))
-}
-
-fn drop_relations(parser: &mut Parser<'_>) -> Result<Statement> {
-    let is_index = parser.advance() == "index";
-    let is_concurrent = is_index && parser.eat("concurrently");
-    let if_exists = parser.eat("if exists");
-    let names = parser.list(relation_name)?;
-    drop_behavior(parser);
-    Ok(if is_index {
-        Statement::DropIndexes { names, if_exists, is_concurrent }
-    } else {
-        Statement::DropTables { names, if_exists }
-    })
-}
-
 fn truncate(parser: &mut Parser<'_>) -> Result<Statement> {
     parser.eat("table");
     let names = parser.list(table_name)?;
     let restarts_identities = !parser.eat("continue identity") && parser.eat("restart identity");
-    drop_behavior(parser);
-    Ok(Statement::Truncate { names, restarts_identities })
+    Ok(Statement::Truncate { names, restarts_identities, cascades: cascades(parser) })
 }
 
 fn lock(parser: &mut Parser<'_>) -> Result<Statement> {
@@ -311,11 +238,8 @@ fn lock(parser: &mut Parser<'_>) -> Result<Statement> {
     Ok(Statement::Lock { names, mode, waits: !parser.eat("nowait") })
 }
 
-/// Without views and foreign keys, `cascade` and `restrict` have the same effect.
-fn drop_behavior(parser: &mut Parser<'_>) {
-    if !parser.eat("cascade") {
-        parser.eat("restrict");
-    }
+fn cascades(parser: &mut Parser<'_>) -> bool {
+    !parser.eat("restrict") && parser.eat("cascade")
 }
 
 fn hint(parser: &mut Parser<'_>, tag: &'static str, flags: &[&str]) -> Result<Statement> {
@@ -325,7 +249,7 @@ fn hint(parser: &mut Parser<'_>, tag: &'static str, flags: &[&str]) -> Result<St
         Vec::from_iter(flags.iter().filter(|flag| parser.eat(flag)).map(|flag| (*flag).to_owned()))
     };
     let is_full = tag == "VACUUM" && options.iter().any(|option| option == "full");
-    let targets = if parser.token().is_some() { parser.list(hint_target)? } else { Vec::new() };
+    let targets = if parser.token().is_some() { parser.list(target)? } else { Vec::new() };
     Ok(Statement::Hint { tag, is_full, targets })
 }
 
@@ -340,11 +264,8 @@ fn hint_option(parser: &mut Parser<'_>) -> Result<Option<String>> {
     Ok((!is_off).then_some(name))
 }
 
-fn hint_target(parser: &mut Parser<'_>) -> Result<Target> {
-    let table = table_name(parser)?;
-    let columns =
-        if parser.peek() == "(" { parser.enclosed_list(Parser::identifier)? } else { Vec::new() };
-    Ok(Target { table, columns })
+fn target(parser: &mut Parser<'_>) -> Result<Target> {
+    Ok(Target { table: table_name(parser)?, columns: optional_names(parser)? })
 }
 
 /// Without inheritance, `only` has no effect.

@@ -26,10 +26,16 @@ impl Statements {
     ) -> Result<(), Failure> {
         let table = self.table_to_alter(&change.table).await?;
         let from = change.table.schema.as_ref().map(|schema| schema.revision);
+        let adds_index =
+            change.table.schema.iter().any(|it| it.indexes.len() < change.schema.indexes.len());
         let started =
             self.node.passes().start_change(&table, from, change.schema, request.pass).await;
         holder.locks.release_all(false).done().await;
-        self.await_started(started?, request).await
+        self.await_started(started?, request).await?;
+        if adds_index {
+            self.await_builds(&table.name, request).await;
+        }
+        Ok(())
     }
 
     /// After a recovery, rows may have values for a lost column, whose id the next one would get.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use breccia_node::typed::{CopyPurpose, TableNames};
 use breccia_node::{Consistency, Identity};
-use breccia_postgres_dialect::ddl::SchemaChange;
+use breccia_postgres_dialect::UserTable;
+use breccia_postgres_dialect::ddl::{SchemaChange, expiring_parent};
 use breccia_postgres_values::Error;
 use breccia_schema::{Change, Schema, UniqueValue, error_of};
 use breccia_shard::typed::RowCodec;
@@ -37,7 +38,7 @@ impl Block<'_> {
         } else {
             change.schema.clone()
         };
-        let tables = self.transaction.tables();
+        let tables = self.tables;
         self.check_identities(&table, before, &target)?;
         let converts = !target.rewrites().is_empty();
         // The shards would compute the entries of an index with the old types.
@@ -70,6 +71,52 @@ impl Block<'_> {
         self.redraft(view, &table, before, &target).await
     }
 
+    /// A foreign key reveals the keys of its parent, and can prevent their deletion.
+    pub(super) async fn admit_referrers(&self, change: &SchemaChange) -> Result<()> {
+        let known = change.table.schema.as_ref().map_or(&[][..], |schema| &schema.referrers);
+        if change.schema.advanced().referrers.iter().all(|new| known.contains(new)) {
+            return Ok(());
+        }
+        let node = &self.statements.node;
+        for right in [Right::Read, Right::Write] {
+            node.access().check_right_on(right, &change.table.name)?;
+        }
+        let table = node.table(&change.table.name).await?;
+        match table.options.ttl.or(table.options.retention.keep_for) {
+            Some(_) => Err(expiring_parent(&change.table.bare_name()).into()),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) async fn verify_lasting(&self, described: &UserTable) -> Result<()> {
+        let table = self.statements.node.table(&described.name).await?;
+        let mut rows = self.stored_rows(&table);
+        while !self.transaction.is_unused(table.id)
+            && let Some(page) = self.request.interruptible(rows.next_page()).await?
+        {
+            if page.iter().any(|row| row.expires_at.is_some()) {
+                return Err(expiring_parent(&described.bare_name()).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps other transactions from changing the rows of a table, until this one ends.
+    pub(super) async fn freeze_unchanged(
+        &self,
+        view: &mut TableNames,
+        described: &UserTable,
+    ) -> Result<()> {
+        let table = self.statements.table_to_alter(described).await?;
+        let Some(schema) =
+            described.schema.as_ref().filter(|_| !self.transaction.is_private(table.id))
+        else {
+            return Ok(());
+        };
+        self.redraft(view, &table, schema, schema).await?;
+        Ok(self.tables.await_final(table.id).await.map_err(definite)?)
+    }
+
     /// Gives a table a draft that all its rows fit.
     pub(super) async fn redraft(
         &self,
@@ -80,7 +127,7 @@ impl Block<'_> {
     ) -> Result<()> {
         self.transaction.spill_before_alter(table, self.request).await?;
         let draft = Arc::new(before.drafted(target, rand::random()));
-        self.transaction.tables().draft(view, table, draft)?;
+        self.tables.draft(view, table, draft)?;
         if self.transaction.is_private(table.id) {
             return Ok(());
         }
@@ -104,7 +151,7 @@ impl Block<'_> {
     /// Installs the draft of a table, and waits until only this transaction can change its rows.
     async fn freeze(&self, view: &TableNames, table: &Table) -> Result<()> {
         self.transaction.install(view, table.id).await?;
-        Ok(self.transaction.tables().await_final(table.id).await.map_err(definite)?)
+        Ok(self.tables.await_final(table.id).await.map_err(definite)?)
     }
 
     /// Tests every row against a draft, and stores the entries of its new unique constraints.
@@ -198,7 +245,7 @@ impl Block<'_> {
         target: &Schema,
     ) -> Result<()> {
         let before = change.table.schema.as_ref().ok_or(Failure::Outdated)?;
-        let tables = self.transaction.tables();
+        let tables = self.tables;
         let conversion = Conversion::new(&table.name, before, target, &change.computed)?;
         let columns = conversion.positions();
         let rows =

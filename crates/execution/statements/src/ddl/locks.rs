@@ -7,7 +7,7 @@ use breccia_node::LockError;
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::ddl::{Action, SchemaChange};
 use breccia_postgres_values::{Error, SqlState};
-use breccia_schema::{Change, Schema};
+use breccia_schema::{Change, Object, Schema};
 use breccia_types::lock::TableMode;
 use breccia_types::{Right, Table, TableId};
 use tokio::time::Instant;
@@ -67,17 +67,48 @@ impl Statements {
                 }
                 has_waited |= self.await_settled(table.id, request).await?;
             }
-            if has_waited && self.is_redefined(&table, request).await? {
+            // The other actions compare the definition themselves, or do not depend on it.
+            let relies =
+                matches!(action, Action::Use(_) | Action::DropTables(_) | Action::Truncate { .. });
+            if (has_waited || relies) && self.is_redefined(&table, request).await? {
                 return Err(Failure::Outdated);
             }
         }
         Ok(())
     }
 
+    /// Fails if the analysis has missed an object that may depend on those of some actions, whose
+    /// locks keep out further ones.
+    pub(super) async fn check_dependents<'a>(
+        &self,
+        actions: impl IntoIterator<Item = &'a Action>,
+        request: Request<'_>,
+    ) -> Result<(), Failure> {
+        let affects = |it: &Action| {
+            matches!(it, Action::DropTables(_) | Action::RenameTable { .. } | Action::Alter(_))
+        };
+        if !actions.into_iter().any(affects) {
+            return Ok(());
+        }
+        let node = self.unrestricted().node;
+        node.catalog().refresh_tables().await?;
+        let analyzed = request.host.scope().catalog.complete();
+        let is_missed = |table: &Arc<Table>| {
+            let present = node.catalog().schema_of(table.id).filter(|it| may_depend(it));
+            present.is_some() && analyzed.table(&table.name).is_none_or(|it| it.schema != present)
+        };
+        if node.catalog().known_tables().iter().any(is_missed) {
+            Err(Failure::Outdated)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Returns the error of an analysis, unless its cause is a rewrite, whose end this awaits.
     pub(super) async fn outwait(&self, error: Error, request: Request<'_>) -> Result<(), Error> {
         let name = error.table().filter(|_| error.state() == SqlState::OBJECT_IN_USE);
-        let table = name.and_then(|name| request.host.scope().catalog.table(name).cloned());
+        let table =
+            name.and_then(|name| request.host.scope().catalog.complete().table(name).cloned());
         let is_rewritten =
             |it: &Arc<UserTable>| it.schema.as_ref().is_some_and(|it| !it.rewrites().is_empty());
         let table = table.filter(is_rewritten).ok_or(error)?;
@@ -110,12 +141,30 @@ impl Statements {
     async fn is_redefined(&self, table: &Table, request: Request<'_>) -> Result<bool, Failure> {
         let present = self.node.catalog().table_now(&table.name).await?;
         let present = breccia_sql::postgres::user_table(&self.node, &present);
-        Ok(request.host.scope().catalog.table(&table.name).is_none_or(|it| **it != present))
+        Ok(request
+            .host
+            .scope()
+            .catalog
+            .complete()
+            .table(&table.name)
+            .is_none_or(|it| **it != present))
     }
 }
 
+/// Whether a definition can refer to another one without changing that.
+fn may_depend(schema: &Schema) -> bool {
+    matches!(
+        schema.object,
+        Some(Object::View(_) | Object::MaterializedView(_) | Object::Sequence(Some(_)))
+    ) || schema.columns.iter().any(|column| {
+        column.domain.is_some()
+            || column.ty.enumeration().is_some()
+            || column.default.as_ref().is_some_and(|it| it.sql.contains("::regclass"))
+    })
+}
+
 /// Returns the tables of an action, and the mode in which it locks them.
-fn needs(action: &Action, manner: Manner) -> (Vec<&str>, Option<TableMode>) {
+pub(super) fn needs(action: &Action, manner: Manner) -> (Vec<&str>, Option<TableMode>) {
     let exclusive = Some(TableMode::AccessExclusive);
     // This mode excludes other definitions, but no writer.
     let for_indexes = (manner == Manner::InBlock).then_some(TableMode::ShareUpdateExclusive);
@@ -123,7 +172,10 @@ fn needs(action: &Action, manner: Manner) -> (Vec<&str>, Option<TableMode>) {
         Action::DropTables(names) | Action::Truncate { tables: names, .. } => {
             (names.iter().map(String::as_str).collect(), exclusive)
         }
-        Action::RenameTable { table, .. } => (vec![&table.name], exclusive),
+        Action::RenameTable { table, .. }
+        | Action::Freeze(table)
+        | Action::Refresh { table, .. } => (vec![&table.name], exclusive),
+        Action::Use(table) => (vec![&table.name], Some(TableMode::AccessShare)),
         Action::Alter(change) if manner == Manner::InBlock && only_validates(change) => {
             (vec![&change.table.name], for_indexes)
         }

@@ -114,6 +114,7 @@ impl Conversion {
             let old = before.position_of(column.id).zip(before.column_with_id(column.id));
             let origin = match (computed.get(&column.id), old) {
                 (Some(Computed::Default), _) => continue,
+                _ if column.generation.is_some() => continue,
                 (Some(Computed::Using(expr)), _) => Origin::Using(expr.clone()),
                 (None, Some((position, old))) => Origin::Column(position, old.ty),
                 (None, None) => {

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use breccia_node::typed::{BlockTables, TableNames};
+use breccia_node::{Identity, Node};
 use breccia_postgres_dialect::{Catalog, UserTable};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_reader::overlay::Overlay;
 use breccia_resources::memory::Reservation;
-use breccia_schema::Schema;
+use breccia_schema::{Object, Schema};
 use breccia_sql::Sql;
 use breccia_sql::postgres::user_table;
 use breccia_types::{RequestError, TableId};
@@ -33,6 +34,8 @@ pub(super) struct Definitions {
     pub(super) copies: BTreeMap<TableId, u64>,
     /// The private copies whose shards have received rows.
     pub(super) filled: BTreeSet<TableId>,
+    /// The tables that were altered only because a change to another one entailed it.
+    pub(super) entailed: BTreeSet<TableId>,
     catalog: Option<CachedCatalog>,
 }
 
@@ -81,40 +84,36 @@ impl Transaction {
             return Arc::clone(&cached.own);
         }
         let earlier = definitions.catalog.take().map(|cached| cached.own).unwrap_or_default();
-        let tables = self.describe(&view, &shared, &earlier);
-        let own = if tables == earlier.tables() && shared.unlisted() == earlier.unlisted() {
+        let node = self.node.catalog().with_names(Arc::clone(&view));
+        let all = describe(
+            &node.asked_by(Identity::Internal),
+            &view,
+            shared.complete(),
+            earlier.complete(),
+        );
+        let user = node.access().signed_in();
+        let mut tables = all.clone();
+        tables.retain(|table| {
+            user.as_ref().is_none_or(|user| user.sees(&table.name))
+                || table.object().is_some_and(Object::is_public)
+                || shared.table(&table.name).is_some_and(|known| known.id == table.id)
+        });
+        let build = |tables| Catalog::new(tables).with_unlisted(shared.unlisted().clone());
+        let own = if all == earlier.complete().tables()
+            && tables.len() == earlier.tables().len()
+            && shared.unlisted() == earlier.unlisted()
+        {
             earlier
+        } else if tables.len() == all.len() {
+            Arc::new(build(all))
         } else {
-            Arc::new(Catalog::new(tables).with_unlisted(shared.unlisted().clone()))
+            Arc::new(build(tables).with_complete(Arc::new(build(all))))
         };
         let memory = self.memory.account().reservation();
         memory.set(ITEM_BYTES * (definitions.saved_weight() + catalog_weight(&view, &own)));
         definitions.catalog =
             Some(CachedCatalog { shared, view, revision, own: Arc::clone(&own), _memory: memory });
         own
-    }
-
-    fn describe(
-        &self,
-        view: &Arc<TableNames>,
-        shared: &Catalog,
-        earlier: &Catalog,
-    ) -> Vec<Arc<UserTable>> {
-        let node = self.node.catalog().with_names(Arc::clone(view));
-        let known = node.catalog().known_tables();
-        let mut own = BTreeSet::from_iter(view.altered().map(|(_, name)| name));
-        let mut tables = shared.tables().to_vec();
-        tables.retain(|table| !view.contains(&table.name) && !own.contains(table.name.as_str()));
-        own.extend(view.all().filter(|name| view.is_held(name)));
-        for name in own {
-            let position = known.binary_search_by(|table| table.name.as_str().cmp(name));
-            let found = position.ok().and_then(|position| known.get(position));
-            let described = found.map(|table| Arc::new(user_table(&node, table)));
-            // If an expired copy vanished, `create table if not exists` would conceal the loss.
-            tables.extend(described.or_else(|| earlier.table(name).cloned()));
-        }
-        tables.sort_by_key(|table| table.id);
-        tables
     }
 
     /// Returns a mark for [`Transaction::roll_back_to`], and keeps the present tables for it.
@@ -202,6 +201,10 @@ impl Transaction {
         self.definitions.lock().copies.insert(copy, stamp);
     }
 
+    pub(crate) fn note_entailed(&self, table: TableId) {
+        self.definitions.lock().entailed.insert(table);
+    }
+
     pub(crate) fn note_filled(&self, copy: TableId) {
         self.definitions.lock().filled.insert(copy);
     }
@@ -236,6 +239,29 @@ impl Definitions {
     fn view_at(&self, mark: u64) -> Option<&Arc<TableNames>> {
         self.saved.range(..=mark).next_back().map(|(_, view)| view)
     }
+}
+
+/// Returns the tables of `shared` as a view has changed them. `node` has the names of the view.
+fn describe(
+    node: &Node,
+    view: &TableNames,
+    shared: &Catalog,
+    earlier: &Catalog,
+) -> Vec<Arc<UserTable>> {
+    let known = node.catalog().known_tables();
+    let mut own = BTreeSet::from_iter(view.altered().map(|(_, name)| name));
+    let mut tables = shared.tables().to_vec();
+    tables.retain(|table| !view.contains(&table.name) && !own.contains(table.name.as_str()));
+    own.extend(view.all().filter(|name| view.is_held(name)));
+    for name in own {
+        let position = known.binary_search_by(|table| table.name.as_str().cmp(name));
+        let found = position.ok().and_then(|position| known.get(position));
+        let described = found.map(|table| Arc::new(user_table(node, table)));
+        // If an expired copy vanished, `create table if not exists` would conceal the loss.
+        tables.extend(described.or_else(|| earlier.table(name).cloned()));
+    }
+    tables.sort_by_key(|table| table.id);
+    tables
 }
 
 /// Each table has a key and often a sequence. The columns of unchanged tables are shared.

@@ -103,7 +103,8 @@ impl Transaction {
         let mut written = self.definitions.lock().filled.clone();
         written.extend(self.written_tables());
         let tables = self.tables();
-        let migration = tables.migration(&view, &BTreeSet::new()).await.map_err(definite)?;
+        let entailed = self.definitions.lock().entailed.clone();
+        let migration = tables.migration(&view, &entailed).await.map_err(definite)?;
         let migration = migration.ok_or_else(|| conflict(CONFLICT))?;
         if !(steps.is_empty() && self.locks.spills().is_empty()) {
             self.commit_prepared(&view, migration, steps).await?;

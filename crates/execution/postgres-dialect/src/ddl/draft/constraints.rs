@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_schema::limits::{CHECKS_MAX, UNIQUES_MAX};
-use breccia_schema::{Alteration, Check, Key, Schema};
+use breccia_schema::{Alteration, Check, IndexForm, Key, Object, Schema};
 
 use super::Draft;
 use super::columns::check_not_identity;
 use crate::ddl::expressions::stored_text;
 use crate::ddl::names::{duplicate_relation, not_null_name, unused_name};
 use crate::syntax::ast::Node;
-use crate::syntax::ddl::tree::{Constraint, Rule};
+use crate::syntax::ddl::tree::{Constraint, Rule, UniqueRule};
 use crate::write;
 
 impl Draft<'_, '_> {
@@ -20,14 +20,19 @@ impl Draft<'_, '_> {
     pub(super) fn add_constraints(&mut self, constraints: &[&Constraint]) -> Result<()> {
         let merges = self.before.is_none();
         let mut ordered = constraints.to_vec();
-        ordered.sort_by_key(|constraint| matches!(constraint.rule, Rule::Unique(_)));
+        // A foreign key may refer to a key of its own table.
+        ordered.sort_by_key(|constraint| match constraint.rule {
+            Rule::ForeignKey(_) => 2,
+            Rule::Unique(_) => 1,
+            _ => 0,
+        });
         let mut names = BTreeMap::new();
         for Constraint { name, rule } in ordered.iter().copied() {
             if let (Some(name), Rule::PrimaryKey(columns) | Rule::Unique(columns)) = (name, rule) {
                 names.entry(columns).or_insert(name.as_str());
             }
         }
-        let mut added: BTreeSet<&Vec<String>> = BTreeSet::new();
+        let mut added: BTreeSet<&UniqueRule> = BTreeSet::new();
         for Constraint { name, rule } in ordered {
             match rule {
                 Rule::Unique(columns) if added.contains(&columns) => {}
@@ -43,19 +48,21 @@ impl Draft<'_, '_> {
 
     fn add_constraint(&mut self, name: Option<&str>, rule: &Rule) -> Result<()> {
         match rule {
-            Rule::Unique(columns) => self.add_unique(name, columns),
+            Rule::Unique(rule) => self.add_unique(name, rule),
+            Rule::ForeignKey(rule) => self.add_foreign_key(name, rule),
             Rule::UniqueIndex(index) => self.adopt_index(name.unwrap_or(index), index),
             // A new table has no rows that could violate the check.
             Rule::Check { condition, is_not_valid } => {
                 self.add_check(name, condition, *is_not_valid && self.before.is_some())
             }
-            Rule::PrimaryKey(columns) => self.add_primary_key(name, columns),
-            Rule::NotNull(column)
-                if name.is_some_and(|it| it != not_null_name(self.table, column)) =>
-            {
-                Err(Error::unsupported("naming a not-null constraint"))
+            Rule::PrimaryKey(rule) => self.add_primary_key(name, &rule.columns),
+            Rule::NotNull(column) => {
+                let derived = not_null_name(&self.table, column);
+                if name.is_some_and(|name| name != derived) {
+                    self.planner.notice(format!("the not-null constraint is named \"{derived}\""));
+                }
+                self.set_not_null(column, true)
             }
-            Rule::NotNull(column) => self.set_not_null(column, true),
         }
     }
 
@@ -76,11 +83,12 @@ impl Draft<'_, '_> {
             name.to_owned()
         } else {
             let only = match program.columns().as_slice() {
+                [_] if self.schema.object == Some(Object::Domain) => None,
                 [position] => self.schema.columns.get(*position),
                 _ => None,
             };
             let column = only.map_or("", |column| column.name.as_str());
-            unused_name(self.table, column, "check", &|name| self.has_constraint(name))
+            unused_name(&self.table, column, "check", &|name| self.has_constraint(name))
         };
         let sql = stored_text(&expr, &self.schema.columns)?;
         let check = Check { name, sql, program, is_not_valid };
@@ -89,9 +97,8 @@ impl Draft<'_, '_> {
         Ok(())
     }
 
-    fn add_primary_key(&mut self, name: Option<&str>, columns: &[String]) -> Result<()> {
-        let ids = columns.iter().map(|name| self.column(name).map(|column| column.id));
-        let ids = ids.collect::<Result<_>>()?;
+    pub(super) fn add_primary_key(&mut self, name: Option<&str>, columns: &[String]) -> Result<()> {
+        let ids = self.ids(columns)?;
         if self.schema.key != Key::Generated {
             let message = format!("table \"{}\" can have only one primary key", self.table);
             return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
@@ -100,39 +107,47 @@ impl Draft<'_, '_> {
             self.check_key_name(name)?;
             name.to_owned()
         } else {
-            unused_name(self.table, "", "pkey", &|name| self.check_key_name(name).is_err())
+            unused_name(&self.table, "", "pkey", &|name| self.check_key_name(name).is_err())
         };
         self.schema.key = Key::Columns { name: name.clone(), columns: ids };
         self.alterations.push(Alteration::AddPrimaryKey { name, columns: columns.to_vec() });
         Ok(())
     }
 
-    fn add_unique(&mut self, name: Option<&str>, columns: &[String]) -> Result<()> {
+    fn add_unique(&mut self, name: Option<&str>, rule: &UniqueRule) -> Result<()> {
         if self.schema.uniques.len() >= UNIQUES_MAX {
             let message = format!("a table can have at most {UNIQUES_MAX} unique constraints");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let ids = columns.iter().map(|name| self.column(name).map(|column| column.id));
-        let ids = ids.collect::<Result<_>>()?;
+        let form = IndexForm {
+            included: self.ids(&rule.included)?,
+            nulls_not_distinct: rule.nulls_not_distinct,
+            ..IndexForm::plain(&self.ids(&rule.columns)?)
+        };
         let name = if let Some(name) = name {
             self.check_key_name(name)?;
             name.to_owned()
         } else {
-            unused_name(self.table, &columns.join("_"), "key", &|it| {
-                self.check_key_name(it).is_err()
-            })
+            let columns = [rule.columns.as_slice(), &rule.included].concat().join("_");
+            unused_name(&self.table, &columns, "key", &|it| self.check_key_name(it).is_err())
         };
-        let ids: Vec<_> = ids;
-        let form = breccia_schema::IndexForm::plain(&ids);
-        self.schema.add_unique(name.clone(), form.clone(), true);
-        self.alterations.push(Alteration::AddUnique { name, form, is_constraint: true });
+        self.put_unique(name, form, true);
         Ok(())
     }
 
+    pub(super) fn put_unique(&mut self, name: String, form: IndexForm, is_constraint: bool) {
+        self.schema.add_unique(name.clone(), form.clone(), is_constraint);
+        self.alterations.push(Alteration::AddUnique { name, form, is_constraint });
+    }
+
     fn adopt_index(&mut self, name: &str, index: &str) -> Result<()> {
-        let Some(unique) = self.schema.uniques.iter().position(|unique| unique.name == index)
+        let Some(unique) = self
+            .schema
+            .uniques
+            .iter()
+            .position(|it| it.name == index && it.formulas().next().is_none())
         else {
-            return Err(if self.planner.has_relation(index) {
+            return Err(if self.is_taken(index) {
                 let message = format!("\"{index}\" is not a unique index of \"{}\"", self.table);
                 Error::new(SqlState::WRONG_OBJECT_TYPE, message)
             } else {
@@ -161,7 +176,7 @@ impl Draft<'_, '_> {
             }
         } else if !self.has_constraint(name) {
             return Err(self.missing(SqlState::UNDEFINED_OBJECT, "constraint", name));
-        } else if self.not_null_column(name).is_none() {
+        } else if !self.validate_foreign_key(name)? && self.not_null_column(name).is_none() {
             let message = format!("constraint \"{name}\" is not a check constraint");
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
@@ -191,8 +206,9 @@ impl Draft<'_, '_> {
             self.alterations.push(Alteration::DropConstraint { name: name.to_owned() });
             return Ok(());
         }
-        if self.has_unique(name) {
+        if self.has_unique(name) || self.schema.foreign_keys.iter().any(|key| key.name == name) {
             self.schema.uniques.retain(|unique| unique.name != name);
+            self.schema.foreign_keys.retain(|key| key.name != name);
             self.alterations.push(Alteration::DropConstraint { name: name.to_owned() });
             return Ok(());
         }
@@ -220,19 +236,21 @@ impl Draft<'_, '_> {
     }
 
     /// A primary key or a unique constraint shares its name with its index.
-    fn check_key_name(&self, name: &str) -> Result<()> {
+    pub(super) fn check_key_name(&self, name: &str) -> Result<()> {
         let has_index = |schema: &Schema| {
-            schema.key.name() == Some(name) || schema.uniques.iter().any(|it| it.name == name)
+            schema.key.name() == Some(name)
+                || schema.uniques.iter().any(|it| it.name == name)
+                || schema.indexes.iter().any(|it| it.name == name)
         };
         // The catalog still has the indexes that this statement has dropped.
-        let is_elsewhere = self.planner.has_relation(name) && !self.before.is_some_and(has_index);
+        let is_elsewhere = self.is_taken(name) && !self.before.is_some_and(has_index);
         if name == self.table || is_elsewhere || has_index(&self.schema) {
             return Err(duplicate_relation(name));
         }
         self.check_constraint_name(name)
     }
 
-    fn check_constraint_name(&self, name: &str) -> Result<()> {
+    pub(super) fn check_constraint_name(&self, name: &str) -> Result<()> {
         if self.has_constraint(name) {
             return Err(self.duplicate(SqlState::DUPLICATE_OBJECT, "constraint", name));
         }
@@ -240,11 +258,7 @@ impl Draft<'_, '_> {
     }
 
     fn has_constraint(&self, name: &str) -> bool {
-        self.schema.key.name() == Some(name)
-            || self.is_implied_key(name)
-            || self.schema.checks.iter().any(|check| check.name == name)
-            || self.has_unique(name)
-            || self.not_null_column(name).is_some()
+        has_constraint(&self.schema, &self.table, name) || self.is_implied_key(name)
     }
 
     fn has_unique(&self, name: &str) -> bool {
@@ -253,17 +267,27 @@ impl Draft<'_, '_> {
 
     /// Whether `_key` is the primary key, and the catalog shows it under this name.
     fn is_implied_key(&self, name: &str) -> bool {
-        self.schema.key == Key::Opaque && name.strip_suffix("_pkey") == Some(self.table)
+        self.schema.key == Key::Opaque && name.strip_suffix("_pkey") == Some(&self.table)
     }
 
     fn not_null_column(&self, constraint: &str) -> Option<String> {
-        if !constraint.ends_with("_not_null") {
-            return None;
-        }
-        let required = self.schema.columns.iter().filter(|column| column.is_not_null);
-        required
-            .map(|column| &column.name)
-            .find(|name| not_null_name(self.table, name) == constraint)
-            .cloned()
+        not_null_column(&self.schema, &self.table, constraint).cloned()
     }
+}
+
+/// Whether the schema of a table with this name has a constraint.
+pub(in crate::ddl) fn has_constraint(schema: &Schema, table: &str, name: &str) -> bool {
+    schema.key.name() == Some(name)
+        || schema.checks.iter().any(|check| check.name == name)
+        || schema.uniques.iter().any(|unique| unique.is_constraint && unique.name == name)
+        || schema.foreign_keys.iter().any(|key| key.name == name)
+        || not_null_column(schema, table, name).is_some()
+}
+
+fn not_null_column<'s>(schema: &'s Schema, table: &str, constraint: &str) -> Option<&'s String> {
+    if !constraint.ends_with("_not_null") {
+        return None;
+    }
+    let required = schema.columns.iter().filter(|column| column.is_not_null);
+    required.map(|column| &column.name).find(|name| not_null_name(table, name) == constraint)
 }

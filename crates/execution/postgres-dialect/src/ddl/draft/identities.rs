@@ -1,27 +1,34 @@
 //! Adds, changes and drops the identity of an existing column.
 
+use std::sync::Arc;
+
 use breccia_postgres_values::{Error, Result, SqlState};
-use breccia_schema::{Alteration, Identity, IdentityKind};
+use breccia_schema::{Alteration, ColumnDefault, Commented, Identity, IdentityKind};
+use breccia_types::sql_name::SqlName;
 
 use super::Draft;
-use crate::catalog::{Relation, relation_named};
-use crate::ddl::identities::{can_become_identity, check_start};
-use crate::ddl::names::{duplicate_relation, object_name, unused_name};
+use crate::catalog::{Counter, Relation};
+use crate::ddl::names::{duplicate_relation, object_name, sequence_of, unused_name};
 use crate::ddl::renames::sequence_name;
+use crate::ddl::sequences::{configured, next_value};
 use crate::syntax::ast::Name;
-use crate::syntax::ddl::tree::Clause;
+use crate::syntax::ddl::tree::{Clause, SequenceOptions};
 
 impl Draft<'_, '_> {
     pub(super) fn change_identity(&mut self, clause: &Clause) -> Result<()> {
         match clause {
-            Clause::AddIdentity { column, identity, sequence } => {
-                self.add_identity(column, *identity, sequence.as_ref())
+            Clause::AddIdentity { column, kind, options } => {
+                self.add_identity(column, *kind, options)
             }
-            Clause::SetGenerated { column, kind } => {
+            Clause::SetIdentity { column, kind, options } => {
                 let old = self.identity(column)?.ok_or_else(|| no_identity(column))?;
-                self.set_identity(column, Some(Identity { kind: *kind, ..old }))
+                let ty = self.column(column)?.ty;
+                let new = configured(Some(old), kind.unwrap_or(old.kind), ty, options)?;
+                if let Some(table) = self.existing {
+                    self.planner.restart(table, (column, ty, new), options.restart)?;
+                }
+                if new == old { Ok(()) } else { self.set_identity(column, Some(new)) }
             }
-            Clause::SetSequence { column, sequence } => self.check_own_sequence(column, sequence),
             _ => Ok(()),
         }
     }
@@ -33,30 +40,45 @@ impl Draft<'_, '_> {
         if !if_exists {
             return Err(no_identity(name));
         }
-        let message = format!("{}, skipping", no_identity(name));
-        self.planner.notices.push(Error::new(SqlState::SUCCESSFUL_COMPLETION, message));
+        self.planner.notice(format!("{}, skipping", no_identity(name)));
         Ok(())
     }
 
-    /// Returns a free name for the sequence of a new column, if the derived one is taken.
-    pub(super) fn other_sequence_name(&self, column: &str) -> Option<String> {
-        let is_taken = |name: &str| self.planner.has_relation(name);
-        is_taken(&object_name(self.table, column, "seq"))
-            .then(|| unused_name(self.table, column, "seq", &is_taken))
+    /// Returns the name for the sequence of a column, unless it is the derived one.
+    pub(super) fn new_sequence_name(
+        &self,
+        column: &str,
+        given: Option<&Name>,
+    ) -> Result<Option<String>> {
+        let name = match given {
+            Some(name) if self.is_taken(&name.last) => return Err(duplicate_relation(&name.last)),
+            Some(name)
+                if name
+                    .qualifiers
+                    .last()
+                    .is_some_and(|it| *it != SqlName::of(self.stored).schema) =>
+            {
+                return Err(Error::unsupported("an identity whose sequence is in another schema"));
+            }
+            Some(name) => name.last.clone(),
+            None => unused_name(&self.table, column, "seq", &|name| self.is_taken(name)),
+        };
+        Ok(Some(name).filter(|name| *name != object_name(&self.table, column, "seq")))
     }
 
     fn add_identity(
         &mut self,
         name: &str,
-        identity: Identity,
-        sequence: Option<&Name>,
+        kind: IdentityKind,
+        options: &SequenceOptions,
     ) -> Result<()> {
         let column = self.column(name)?;
         if !column.ty.is_integer() {
             return Err(Error::invalid_parameter("an identity column must have an integer type"));
         }
-        check_start(column.ty, identity.start)?;
-        if !can_become_identity(column) {
+        let is_filled =
+            column.default.is_some() || column.identity.is_some() || column.generation.is_some();
+        if !column.is_not_null || is_filled {
             let message =
                 format!("column \"{name}\" must be NOT NULL and have no default or identity");
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
@@ -65,29 +87,52 @@ impl Draft<'_, '_> {
         if self.before.and_then(|it| it.column(name)).is_some_and(|it| it.identity.is_some()) {
             return Err(Error::unsupported("replacing an identity within one statement"));
         }
-        self.set_identity(name, Some(identity))?;
-        if let Some(sequence) = sequence {
-            self.planner.check_placement(sequence)?;
-            if self.planner.has_relation(&sequence.last) {
-                return Err(duplicate_relation(&sequence.last));
-            }
-            self.alterations.push(sequence_name(self.table, name, sequence.last.clone()));
-        }
+        self.set_identity(name, Some(configured(None, kind, column.ty, options)?))?;
+        let sequence = self.new_sequence_name(name, options.name.as_ref())?;
+        self.alterations.push(Alteration::NameSequence { column: name.to_owned(), name: sequence });
         Ok(())
     }
 
-    /// Accepts `set default nextval(…)` if the column already has that default.
-    fn check_own_sequence(&self, name: &str, sequence: &str) -> Result<()> {
-        let is_serial =
-            self.column(name)?.identity.is_some_and(|it| it.kind == IdentityKind::Serial);
-        if let Relation::Sequence(found) = relation_named(&self.planner.scope, sequence)?
-            && is_serial
-            && found.table.name == self.table
-            && found.column == name
-        {
-            return Ok(());
+    /// Returns whether the column is now a serial one whose counter is this default.
+    ///
+    /// A dump declares such a column in steps: the column, its sequence, the owner and the default.
+    /// An unused sequence then becomes the column's counter, which imports can use too.
+    pub(super) fn make_serial(
+        &mut self,
+        name: &str,
+        default: Option<&ColumnDefault>,
+    ) -> Result<bool> {
+        let column = self.column(name)?.clone();
+        if column.identity.is_some() {
+            let own = SqlName::of(self.stored).sibling(&sequence_of(&self.table, &column));
+            return Ok(default == Some(&next_value(&own)));
         }
-        Err(Error::unsupported("nextval").with_hint("Use a serial or identity column."))
+        let mut owned = self.planner.owned_sequences(self.stored).into_iter();
+        let found =
+            owned.find(|(it, id)| *id == column.id && default == Some(&next_value(&it.name)));
+        let Some((object, _)) = found.filter(|_| column.is_not_null) else { return Ok(false) };
+        let scope = self.planner.scope;
+        let Some(Relation::Sequence(sequence)) = scope.catalog.stored_relation(&object.name) else {
+            return Ok(false);
+        };
+        let counted = scope
+            .session
+            .sequence_state(Counter { table: &object.name, column: &sequence.column })?;
+        if sequence.ty != column.ty
+            || counted.is_called
+            || counted.last_value != sequence.identity.start
+        {
+            return Ok(false);
+        }
+        self.column_mut(name)?.default = None;
+        self.alterations.push(Alteration::SetDefault { name: name.to_owned(), default: None });
+        self.set_identity(name, Some(sequence.identity))?;
+        self.alterations.push(sequence_name(&self.table, name, object.bare_name().into_owned()));
+        let text = object.schema.as_ref().and_then(|it| it.comment(&Commented::Relation));
+        let (on, text) = (Commented::Sequence(column.id), text.map(str::to_owned));
+        self.alterations.push(Alteration::SetComment { on, text });
+        self.planner.plan.dropped.insert(object.name.clone(), Arc::clone(&object));
+        Ok(true)
     }
 
     fn identity(&self, name: &str) -> Result<Option<Identity>> {

@@ -8,6 +8,7 @@ use breccia_schema::{Alteration, Column, IdentityKind, Schema};
 use super::Draft;
 use crate::analyze::stored;
 use crate::ddl::Computed;
+use crate::ddl::links::are_comparable;
 use crate::syntax::ast::{Node, TypeName};
 use crate::syntax::ddl::expression;
 use crate::syntax::ddl::tree::Clause;
@@ -35,12 +36,19 @@ impl Draft<'_, '_> {
                 self.add_check(Some(&check.name), &expression(&check.sql)?, check.is_not_valid);
             added.map_err(|error| in_stored_text(&error, &check.sql))?;
         }
-        Ok(())
+        retyped.into_iter().try_for_each(|id| self.retype_formulas(id))
     }
 
     fn retype(&mut self, name: &str, ty: &TypeName, using: Option<&Node>) -> Result<()> {
         let mut column = self.column(name)?.clone();
         let from = column.ty;
+        if column.generation.is_some() || !self.generated_from(column.id).is_empty() {
+            return Err(Error::unsupported(
+                "changing the type of a generated column or of its inputs",
+            )
+            .with_hint("Drop the generated column, and add it again."));
+        }
+        let old_domain = column.domain.take();
         stored::set_type(&mut column, ty, &self.planner.scope)?;
         let Column { ty, modifier, .. } = column;
         let before =
@@ -65,9 +73,19 @@ impl Draft<'_, '_> {
             return Err(Error::unsupported(format_args!("converting a serial column to {ty}")));
         }
         self.column_mut(name)?.clone_from(&column);
-        if is_plain_cast(&values, &column, before)
-            && (!needs_zone || self.planner.scope.context.zone.is_utc())
+        let is_plain = is_plain_cast(&values, &column, before);
+        let is_linked =
+            self.schema.position_of(column.id).is_some_and(|it| self.schema.is_linked(it));
+        if is_linked && !(is_plain && are_comparable(from, ty) && (from != ty || keeps_values(ty)))
         {
+            return Err(Error::unsupported("converting the values of a column of a foreign key")
+                .with_hint("Drop the constraint, and add it again."));
+        }
+        if column.domain != old_domain {
+            let domain = column.domain.clone();
+            self.alterations.push(Alteration::SetDomain { name: name.to_owned(), domain });
+        }
+        if is_plain && (!needs_zone || self.planner.scope.context.zone.is_utc()) {
             self.alterations.push(Alteration::Retype { name: name.to_owned(), ty, modifier });
         } else {
             self.compute(&column, Computed::Using(values));
@@ -76,6 +94,11 @@ impl Draft<'_, '_> {
         let converted = self.set_default(name, Some(&expression(&default.sql)?));
         converted.map_err(|error| in_stored_text(&error, &default.sql))
     }
+}
+
+/// Whether another modifier rejects values rather than rounding them.
+fn keeps_values(ty: Type) -> bool {
+    ty != Type::NUMERIC && !ty.is_datetime()
 }
 
 /// Whether an expression only casts a column to its new type, as a rewrite does. That cast does not

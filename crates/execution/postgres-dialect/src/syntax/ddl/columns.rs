@@ -1,22 +1,33 @@
 //! The definitions of columns and constraints.
 
 use breccia_postgres_values::{Error, Result, Type};
-use breccia_schema::{Identity, IdentityKind};
+use breccia_schema::{IdentityKind, Reaction, Timing};
 
-use super::tree::{Constraint, Filler, NewColumn, Rule};
-use super::{option_value, reject};
+use super::indexes::{included, nulls_not_distinct};
+use super::tree::{Constraint, Filler, ForeignKeyRule, NewColumn, Rule, UniqueRule};
+use super::{eat_any, optional_names, reject, sequences, storage_hints, target};
 use crate::syntax::ast::{Name, TypeName};
 use crate::syntax::operators::Precedence;
 use crate::syntax::{Parser, syntax_error};
 
 pub(super) fn column(parser: &mut Parser<'_>) -> Result<NewColumn> {
     let name = parser.identifier()?;
+    definition(parser, name)
+}
+
+/// Reads what follows the name of a column or a domain.
+pub(super) fn definition(parser: &mut Parser<'_>, name: String) -> Result<NewColumn> {
     let mut ty = parser.type_name()?;
     let mut filler = serial(&mut ty)?;
     let mut constraints = Vec::new();
     let mut allows_null = false;
     while parser.token().is_some() && !matches!(parser.peek(), "," | ")") {
-        reject(parser, "column", "collate,compression,storage")?;
+        if eat_any(parser, &["compression", "storage"]) {
+            parser.label()?;
+            continue;
+        } else if collation(parser)? {
+            continue;
+        }
         let constraint_name = constraint_name(parser)?;
         if parser.eat("null") {
             allows_null = true;
@@ -29,15 +40,27 @@ pub(super) fn column(parser: &mut Parser<'_>) -> Result<NewColumn> {
             constraints.push(Constraint { name: constraint_name, rule });
         }
     }
-    if matches!(filler, Some(Filler::Identity(_))) {
+    if matches!(filler, Some(Filler::Identity(..))) {
         constraints.push(Constraint { name: None, rule: Rule::NotNull(name.clone()) });
     }
     if allows_null
-        && constraints.iter().any(|it| !matches!(it.rule, Rule::Check { .. } | Rule::Unique(_)))
+        && constraints.iter().any(|it| matches!(it.rule, Rule::NotNull(_) | Rule::PrimaryKey(_)))
     {
         return Err(syntax_error(format!("column \"{name}\" is declared both NULL and NOT NULL")));
     }
     Ok(NewColumn { name, ty, filler, constraints })
+}
+
+/// Reads a collation, if one comes next. A column can only have the default.
+pub(super) fn collation(parser: &mut Parser<'_>) -> Result<bool> {
+    if !parser.eat("collate") {
+        return Ok(false);
+    }
+    match parser.name()?.last.as_str() {
+        "default" | "pg_c_utf8" => Ok(true),
+        name => Err(Error::unsupported(format_args!("a column with the collation \"{name}\""))
+            .with_hint("Omit it. Text is sorted by its bytes, as with the collation C.")),
+    }
 }
 
 /// Replaces a serial type by its integer type.
@@ -52,7 +75,7 @@ fn serial(ty: &mut TypeName) -> Result<Option<Filler>> {
         return Err(Error::unsupported("an array of a serial type"));
     }
     ty.name = Name::plain(integer.name());
-    Ok(Some(Filler::Identity(Identity::new(IdentityKind::Serial))))
+    Ok(Some(Filler::Identity(IdentityKind::Serial, Box::default())))
 }
 
 fn default_or_identity(parser: &mut Parser<'_>) -> Result<Option<Filler>> {
@@ -66,37 +89,14 @@ fn default_or_identity(parser: &mut Parser<'_>) -> Result<Option<Filler>> {
     } else {
         return Ok(None);
     };
-    if parser.peek() == "(" {
-        return Err(parser.unsupported("a generated column"));
+    if kind == IdentityKind::Always && parser.eat("(") {
+        let value = parser.expr()?;
+        parser.expect(")")?;
+        let is_virtual = parser.eat("virtual") || !parser.eat("stored");
+        return Ok(Some(Filler::Generated { value, is_virtual }));
     }
     parser.expect("identity")?;
-    let mut start = 1;
-    if parser.eat("(") {
-        start = identity_start(parser)?;
-        parser.expect(")")?;
-    }
-    Ok(Some(Filler::Identity(Identity { start, ..Identity::new(kind) })))
-}
-
-/// Reads the options of an identity. Only its start may differ from the default.
-pub(super) fn identity_start(parser: &mut Parser<'_>) -> Result<i64> {
-    let mut start = 1;
-    while parser.token().is_some() && parser.peek() != ")" {
-        reject(parser, "identity with", "as,cycle,maxvalue,owned by,restart,sequence name")?;
-        let word = parser.peek();
-        if parser.eat("start with") || parser.eat("start") {
-            let digits = option_value(parser)?;
-            start = digits.parse().map_err(|_| Error::invalid_text(Type::INT8, &digits))?;
-        } else if ["increment by", "increment", "minvalue", "cache"].iter().any(|it| parser.eat(it))
-        {
-            if option_value(parser)? != "1" {
-                return Err(Error::unsupported(format_args!("an identity whose {word} is not 1")));
-            }
-        } else if !["no minvalue", "no maxvalue", "no cycle"].iter().any(|it| parser.eat(it)) {
-            return Err(parser.unexpected());
-        }
-    }
-    Ok(start)
+    Ok(Some(Filler::Identity(kind, sequences::enclosed_options(parser)?)))
 }
 
 /// Reads a constraint that names its columns, if one comes next.
@@ -126,42 +126,102 @@ fn rule(parser: &mut Parser<'_>, column: Option<&str>) -> Result<Rule> {
             None => parser.identifier()?,
         })
     } else if parser.eat("primary key") {
-        let columns = match column {
-            Some(column) => vec![column.to_owned()],
-            None if parser.peek() == "using" => {
-                return Err(parser.unsupported("PRIMARY KEY USING INDEX"));
-            }
-            None => parser.enclosed_list(key_column)?,
-        };
-        reject(parser, "primary key", "include,with,using index")?;
-        Rule::PrimaryKey(columns)
+        reject(parser, "primary key", "using index")?;
+        let columns = key_columns(parser, column)?;
+        reject(parser, "primary key", "include")?;
+        storage_hints(parser)?;
+        Rule::PrimaryKey(UniqueRule { columns, ..UniqueRule::default() })
     } else if parser.eat("unique") {
-        parser.eat("nulls distinct");
-        reject(parser, "unique", "nulls not distinct")?;
         if column.is_none() && parser.eat("using index") {
             return parser.identifier().map(Rule::UniqueIndex);
         }
-        let columns = match column {
-            Some(column) => vec![column.to_owned()],
-            None => parser.enclosed_list(key_column)?,
-        };
-        reject(parser, "unique", "include,with,using index")?;
-        Rule::Unique(columns)
+        let nulls_not_distinct = nulls_not_distinct(parser);
+        let columns = key_columns(parser, column)?;
+        let rule = UniqueRule { columns, included: included(parser)?, nulls_not_distinct };
+        storage_hints(parser)?;
+        Rule::Unique(rule)
+    } else if (column.is_some() && parser.peek() == "references") || parser.eat("foreign key") {
+        return foreign_key(parser, column).map(|rule| Rule::ForeignKey(Box::new(rule)));
+    } else if parser.peek() == "exclude" {
+        return Err(parser.unsupported("an exclusion constraint"));
     } else {
-        return Err(match parser.peek() {
-            "foreign" | "references" => parser.unsupported("a foreign key"),
-            "exclude" => parser.unsupported("an exclusion constraint"),
-            _ => parser.unexpected(),
-        });
+        return Err(parser.unexpected());
     };
-    for default in ["not deferrable", "initially immediate", "enforced"] {
-        parser.eat(default);
+    if timing(parser)? != Timing::NotDeferrable {
+        return Err(parser.unsupported("DEFERRABLE for a constraint that is not a foreign key"));
     }
     if parser.eat("not valid") {
         return Err(parser.unsupported("NOT VALID for this kind of constraint"));
     }
-    reject(parser, "", "deferrable,initially deferred,no inherit,not enforced")?;
+    reject(parser, "", "no inherit")?;
     Ok(rule)
+}
+
+fn foreign_key(parser: &mut Parser<'_>, column: Option<&str>) -> Result<ForeignKeyRule> {
+    let columns = key_columns(parser, column)?;
+    parser.expect("references")?;
+    let parent = target(parser)?;
+    reject(parser, "", "match partial")?;
+    let matches_fully = !parser.eat("match simple") && parser.eat("match full");
+    let (mut on_delete, mut on_update) = Default::default();
+    let mut cleared = Vec::new();
+    while parser.eat("on") {
+        if parser.eat("delete") {
+            on_delete = reaction(parser)?;
+            if matches!(on_delete, Reaction::SetNull | Reaction::SetDefault) {
+                cleared = optional_names(parser)?;
+            }
+        } else {
+            parser.expect("update")?;
+            on_update = reaction(parser)?;
+        }
+    }
+    let is_not_valid = parser.eat("not valid");
+    let timing = timing(parser)?;
+    let is_not_valid = is_not_valid || parser.eat("not valid");
+    Ok(ForeignKeyRule {
+        columns,
+        parent,
+        matches_fully,
+        on_delete,
+        cleared,
+        on_update,
+        timing,
+        is_not_valid,
+    })
+}
+
+fn reaction(parser: &mut Parser<'_>) -> Result<Reaction> {
+    const REACTIONS: [(&str, Reaction); 5] = [
+        ("no action", Reaction::NoAction),
+        ("restrict", Reaction::Restrict),
+        ("cascade", Reaction::Cascade),
+        ("set null", Reaction::SetNull),
+        ("set default", Reaction::SetDefault),
+    ];
+    let found = REACTIONS.into_iter().find(|(phrase, _)| parser.eat(phrase));
+    found.map(|(_, reaction)| reaction).ok_or_else(|| parser.unexpected())
+}
+
+pub(super) fn timing(parser: &mut Parser<'_>) -> Result<Timing> {
+    const PHRASES: [&str; 5] =
+        ["deferrable", "not deferrable", "initially deferred", "initially immediate", "enforced"];
+    let given =
+        Vec::from_iter(std::iter::from_fn(|| PHRASES.into_iter().find(|it| parser.eat(it))));
+    reject(parser, "", "not enforced")?;
+    match (given.contains(&"initially deferred"), given.contains(&"not deferrable")) {
+        (true, true) => {
+            Err(syntax_error("constraint declared INITIALLY DEFERRED must be DEFERRABLE"))
+        }
+        (true, false) => Ok(Timing::Deferred),
+        _ if given.contains(&"deferrable") => Ok(Timing::Immediate),
+        _ => Ok(Timing::NotDeferrable),
+    }
+}
+
+/// Returns the column in whose definition a constraint appears, or else reads its list.
+fn key_columns(parser: &mut Parser<'_>, column: Option<&str>) -> Result<Vec<String>> {
+    column.map_or_else(|| parser.enclosed_list(key_column), |column| Ok(vec![column.to_owned()]))
 }
 
 fn key_column(parser: &mut Parser<'_>) -> Result<String> {
