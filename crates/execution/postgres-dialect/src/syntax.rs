@@ -48,6 +48,15 @@ impl QuerySyntax {
         Self::from_tokens(&tokenize(text)?)
     }
 
+    /// Parses the query of a view, which shares [`DEPTH_MAX`] with the `depth` levels around it.
+    pub(crate) fn parse_below(text: &str, depth: usize) -> Result<Self> {
+        let tokens = tokenize(text)?;
+        let mut parser = Parser::new(&tokens)?.below(depth);
+        let query = parser.query()?;
+        parser.finish()?;
+        Ok(Self(query.into()))
+    }
+
     /// Parses all of `tokens` as one query. A query that writes or locks rows fails with `0A000`.
     pub fn from_tokens(tokens: &[Token]) -> Result<Self> {
         let mut parser = Parser::new(tokens)?;

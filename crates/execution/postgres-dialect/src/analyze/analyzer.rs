@@ -33,6 +33,11 @@ const STEPS_PER_CHARACTER: usize = 96;
 /// The steps that one new node or column counts. A step is also charged as a byte of memory.
 pub(super) const NODE_STEPS: usize = 100;
 
+/// The levels that these parts count toward [`crate::syntax::DEPTH_MAX`].
+const QUERY_LEVELS: usize = 5;
+const CTE_LEVELS: usize = 2;
+pub(super) const JOIN_LEVELS: usize = 2;
+
 pub(crate) struct Analyzer<'a> {
     pub(super) scope: Scope<'a>,
     pub(super) parameters: Vec<Type>,
@@ -64,6 +69,8 @@ pub(crate) struct Analyzer<'a> {
     pub(super) mentions: Option<RefCell<Vec<Mention>>>,
     /// Whether the query only defines a view, and will not run.
     pub(super) is_defining: bool,
+    /// The levels that expressions, joins and the `with` of enclosing texts add around this place.
+    pub(super) nesting: usize,
     /// The number of views around the text that is analyzed.
     pub(super) view_depth: usize,
     steps: Cell<usize>,
@@ -188,6 +195,7 @@ impl<'a> Analyzer<'a> {
             lifting: None,
             mentions: None,
             is_defining: false,
+            nesting: 0,
             view_depth: 0,
             steps: Cell::new(0),
             steps_max: STEPS_MAX,
@@ -207,6 +215,7 @@ impl<'a> Analyzer<'a> {
         inner.tables = std::mem::take(&mut self.tables);
         inner.cte_count = self.cte_count;
         inner.is_defining = self.is_defining;
+        inner.nesting = self.nesting + CTE_LEVELS * self.ctes.len();
         inner.view_depth = self.view_depth + 1;
         inner.steps.set(self.steps.get());
         inner.steps_max = self.steps_max;
@@ -217,6 +226,11 @@ impl<'a> Analyzer<'a> {
         self.has_ascii_collation |= inner.has_ascii_collation;
         self.steps.set(inner.steps.get());
         query
+    }
+
+    /// The depth of the current place in the tree, as the parser counts it.
+    pub(super) fn tree_depth(&self) -> usize {
+        self.nesting + CTE_LEVELS * self.ctes.len() + QUERY_LEVELS * self.depth()
     }
 
     pub(super) fn depth(&self) -> usize {

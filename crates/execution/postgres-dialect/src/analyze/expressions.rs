@@ -17,6 +17,7 @@ impl<'a> Analyzer<'a> {
         if let Some(parameter) = self.lift(node) {
             return Ok(parameter);
         }
+        self.nesting += 1;
         let expr = match &*node.kind {
             Kind::Null => Ok(null()),
             Kind::Bool(truth) => Ok(Expr::constant((*truth).into(), Type::BOOL)),
@@ -74,6 +75,7 @@ impl<'a> Analyzer<'a> {
                 self.exprs(arguments).and_then(|arguments| self.special(name, arguments))
             }
         };
+        self.nesting -= 1;
         node.position.locate(expr)
     }
 

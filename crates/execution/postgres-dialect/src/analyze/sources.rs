@@ -6,7 +6,7 @@ use std::sync::Arc;
 use breccia_postgres_values::{Body as Implementation, Error, Modifier, Result, SqlState, Type};
 use breccia_schema::{Object, View};
 
-use super::analyzer::{Analyzer, Clause, NODE_STEPS, Role};
+use super::analyzer::{Analyzer, Clause, JOIN_LEVELS, NODE_STEPS, Role};
 use super::joins::cross;
 use super::namespace::{Named, Range};
 use super::queries::plain;
@@ -53,7 +53,12 @@ impl<'a> Analyzer<'a> {
             SourceKind::Function { call, has_ordinality } => {
                 self.function(call, alias, *has_ordinality)
             }
-            SourceKind::Join(join) => self.join(join, alias.is_some()),
+            SourceKind::Join(join) => {
+                self.nesting += JOIN_LEVELS;
+                let joined = self.join(join, alias.is_some());
+                self.nesting -= JOIN_LEVELS;
+                joined
+            }
         })?;
         self.mention_source(syntax, &source)?;
         if matches!(

@@ -16,8 +16,6 @@ use crate::{QuerySyntax, Scope, UserTable};
 
 /// The views within views. It also stops a view that reads itself.
 const VIEW_DEPTH_MAX: usize = 16;
-/// The queries around the text of a view. Together with the depth of that text, it bounds the stack.
-const QUERY_DEPTH_MAX: usize = 40;
 
 /// Analyzes the query of a view or a materialized view.
 pub(crate) fn view_query(table: &UserTable, scope: &Scope<'_>) -> Result<Analyzed> {
@@ -93,14 +91,15 @@ pub(crate) fn grouped_keys(view: &UserTable, scope: &Scope<'_>) -> Vec<u32> {
 impl Analyzer<'_> {
     pub(super) fn stored_view(&mut self, table: &UserTable) -> Result<Source> {
         let own = table.sql_name();
-        if self.view_depth >= VIEW_DEPTH_MAX || self.depth() > QUERY_DEPTH_MAX {
+        if self.view_depth >= VIEW_DEPTH_MAX {
             let message = format!("view \"{}\" reads itself, or is nested too deeply", own.name);
             return fail(SqlState::STATEMENT_TOO_COMPLEX, message);
         }
         check_targets(table, &self.scope)?;
         let text = Text::of(table, &self.scope, false)?;
         self.spend(text.len())?;
-        let query = QuerySyntax::parse(&text).and_then(|syntax| self.separate_query(&syntax.0));
+        let syntax = QuerySyntax::parse_below(&text, self.tree_depth());
+        let query = syntax.and_then(|syntax| self.separate_query(&syntax.0));
         let mut query = query.map_err(|error| within(table, &error))?;
         let outputs = query.outputs.iter_mut().zip(table.typed_columns()).zip(1..i16::MAX);
         for ((output, column), attribute) in outputs {
@@ -194,8 +193,9 @@ impl Text<'_> {
             text.push_str(gap);
             written = token.bytes.end;
             if let Some(reference) = references.next_if(|it| it.start == token.bytes.start) {
-                text.push_str(&writer.replacement(reference, token));
-                written = reference.end;
+                let (replacement, end) = writer.replacement(reference, token);
+                text.push_str(&replacement);
+                written = end;
             } else if let Some(dot) = writer.dot_after_schema_of_column(at) {
                 written = dot.bytes.end;
             } else if token.symbol() == "table"
@@ -218,7 +218,8 @@ impl Text<'_> {
         self.tokens.get(at + 1).filter(|_| is_column)
     }
 
-    fn replacement(&self, reference: &Reference, first: &Token) -> String {
+    /// Returns the text for a reference, and the end of the bytes that it replaces.
+    fn replacement(&self, reference: &Reference, first: &Token) -> (String, usize) {
         let target = SqlName::of(&reference.target);
         let bare = quote_identifier(&target.name);
         let name = if self.is_shown && self.is_visible(reference, &target.name) {
@@ -227,14 +228,38 @@ impl Text<'_> {
             format!("{}.{bare}", quote_identifier(&target.schema))
         };
         if first.kind == TokenKind::String {
-            return format!("'{}'", name.replace('\'', "''"));
+            return (format!("'{}'", name.replace('\'', "''")), reference.end);
         }
-        let subquery =
-            self.former_columns(reference).map(|it| format!("(SELECT {it} FROM {name})"));
-        let alias =
-            reference.exposed.as_ref().filter(|it| subquery.is_some() || **it != target.name);
-        let alias = alias.map(|alias| format!(" {}", quote_identifier(alias)));
-        subquery.unwrap_or(name) + &alias.unwrap_or_default()
+        let exposed = reference.exposed.as_deref();
+        let aliased = |source: String, alias: Option<&str>| match alias {
+            Some(alias) => (format!("{source} {}", quote_identifier(alias)), reference.end),
+            None => (source, reference.end),
+        };
+        let seen = reference.columns.iter();
+        match (self.change(reference), self.plain_alias(reference)) {
+            (Change::None, _) => aliased(name, exposed.filter(|it| *it != target.name)),
+            // Unlike a subquery, this keeps the table's primary key for `group by` in PostgreSQL.
+            (Change::Names, Some((alias, end))) => {
+                let list = Vec::from_iter(seen.map(|column| quote_identifier(&column.name)));
+                (format!("{name} {}({})", quote_identifier(alias), list.join(", ")), end)
+            }
+            _ => {
+                let list = Vec::from_iter(seen.map(select_item)).join(", ");
+                aliased(format!("(SELECT {list} FROM {name})"), exposed)
+            }
+        }
+    }
+
+    /// Returns the name by which the query knows a relation, and the end of its bytes, unless it is
+    /// followed by names for the columns.
+    fn plain_alias<'r>(&'r self, reference: &'r Reference) -> Option<(&'r str, usize)> {
+        if let Some(exposed) = &reference.exposed {
+            return Some((exposed, reference.end));
+        }
+        let later = self.tokens.iter().skip_while(|token| token.bytes.start < reference.end);
+        let mut later = later.skip_while(|token| token.symbol() == "as");
+        let alias = later.next()?;
+        later.next().is_none_or(|it| it.symbol() != "(").then_some((&alias.text, alias.bytes.end))
     }
 
     fn is_visible(&self, reference: &Reference, name: &str) -> bool {
@@ -245,37 +270,44 @@ impl Text<'_> {
             && self.tokens.iter().all(|token| token.symbol() != "with")
     }
 
-    /// Returns a select list with the columns that the view knows, if its text would mean something
-    /// else with the present ones.
-    fn former_columns(&self, reference: &Reference) -> Option<String> {
+    fn change(&self, reference: &Reference) -> Change {
         let seen = &reference.columns;
-        let relation = self.scope.catalog.complete().stored_relation(&reference.target)?;
-        let present = relation.columns().iter().filter(|column| !column.is_hidden);
-        let present = Vec::from_iter(present.map(|column| column.name.as_str()));
-        let is_kept = |at| {
-            seen.get(at).and_then(|it: &SeenColumn| it.present.as_deref())
-                == present.get(at).copied()
-        };
-        let are_unchanged = seen.iter().all(|it| it.present.as_ref() == Some(&it.name))
-            && (0..seen.len()).all(is_kept);
-        let added = present.get(seen.len()..).unwrap_or_default();
-        if seen.is_empty() || present.is_empty() || (are_unchanged && added.is_empty()) {
-            return None;
+        let relation = self.scope.catalog.complete().stored_relation(&reference.target);
+        let present = relation.into_iter().flat_map(Relation::columns);
+        let present = Vec::from_iter(present.filter(|it| !it.is_hidden).map(|it| it.name.as_str()));
+        if seen.is_empty() || present.is_empty() {
+            return Change::None;
         }
-        let words = HashSet::<_>::from_iter(self.tokens.iter().map(|token| token.text.as_str()));
-        let could_read_added = seen.iter().all(|column| column.is_read)
-            || words.contains("natural")
-            || added.iter().any(|name| words.contains(name));
-        if are_unchanged && !could_read_added {
-            return None;
+        let (kept, added) = present.split_at(seen.len().min(present.len()));
+        let is_named = |word: &str| self.tokens.iter().any(|token| token.text == word);
+        let could_read_added = !added.is_empty()
+            && (seen.iter().all(|column| column.is_read)
+                || is_named("natural")
+                || added.iter().any(|name| is_named(name)));
+        if could_read_added
+            || !seen.iter().map(|it| it.present.as_deref()).eq(kept.iter().copied().map(Some))
+        {
+            Change::Columns
+        } else if seen.iter().map(|column| &column.name).eq(kept) {
+            Change::None
+        } else {
+            Change::Names
         }
-        let item = |column: &SeenColumn| match column.present.as_deref() {
-            Some(name) if name == column.name => quote_identifier(name).into_owned(),
-            now => {
-                let value = now.map_or("NULL".into(), quote_identifier);
-                format!("{value} AS {}", quote_identifier(&column.name))
-            }
-        };
-        Some(Vec::from_iter(seen.iter().map(item)).join(", "))
+    }
+}
+
+/// How the columns of a relation have changed, as far as a view's text could notice.
+enum Change {
+    None,
+    Names,
+    Columns,
+}
+
+/// Returns the item of a select list that gives a column its former name. A dropped one is unread.
+fn select_item(column: &SeenColumn) -> String {
+    let name = quote_identifier(&column.name);
+    match column.present.as_deref() {
+        Some(present) if present == column.name => name.into_owned(),
+        present => format!("{} AS {name}", present.map_or("NULL".into(), quote_identifier)),
     }
 }

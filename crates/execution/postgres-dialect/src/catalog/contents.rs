@@ -65,6 +65,7 @@ fn filler(table: &SystemTable) -> Option<Filler> {
         "pg_depend" => Fixed(dependencies::fill),
         "pg_am" | "pg_collation" | "pg_language" | "pg_tablespace" => Fixed(built_in::generated),
         "pg_opclass" => Fixed(built_in::operator_classes),
+        "pg_cast" => Fixed(built_in::casts),
         "pg_proc" => Fixed(built_in::procedures),
         "pg_database" => Connection(connection::databases),
         "pg_auth_members" => Connection(connection::memberships),

@@ -33,6 +33,8 @@ pub(super) const C_COLLATION: u32 = 950;
 pub(super) const INTERNAL_LANGUAGE: u32 = 12;
 /// Callable functions are numbered from here, in a range that PostgreSQL's releases leave free.
 pub(super) const FIRST_FUNCTION: u32 = 7_000;
+/// Casts are numbered from here.
+pub(super) const FIRST_CAST: u32 = 14_000;
 /// The number of the only encoding.
 pub(super) const UTF8: i64 = 6;
 

@@ -27,6 +27,11 @@ impl<'a> Parser<'a> {
         Ok(parser)
     }
 
+    /// Counts the levels of another tree, in which the text will be placed.
+    pub(super) fn below(self, depth: usize) -> Self {
+        Self { depth, ..self }
+    }
+
     /// Tells `((select 1) union …)` from `((select 1) + 1)` in advance, which avoids backtracking.
     fn find_queries(&mut self) -> Result<()> {
         let mut open = Vec::new();

@@ -1,6 +1,7 @@
 //! The rows that describe types, functions and other built-in objects.
 
-use breccia_postgres_values::{Type, Value};
+use breccia_postgres_values::cast::coercion;
+use breccia_postgres_values::{Coercion, Type, Value};
 
 use crate::catalog::procedure::Procedure;
 use crate::catalog::rows::{Builder, array, count};
@@ -32,6 +33,23 @@ pub(super) fn operator_classes(scope: &Scope<'_>, rows: &mut Builder<'_>) {
         rows.row().set("oid", oid).set("opcname", name).set("opcintype", ty.oid());
         rows.set("opcmethod", oids::BTREE).set("opcnamespace", Schema::Catalog.oid());
         rows.set("opcowner", oids::OWNER);
+    }
+}
+
+/// Fills `pg_cast`, which omits the conversions to and from strings through a type's text form.
+pub(super) fn casts(_: &Scope<'_>, rows: &mut Builder<'_>) {
+    let types = || Type::all().filter(|ty| !ty.is_array && *ty != Type::UNKNOWN);
+    let pairs = types().flat_map(|from| types().map(move |to| (from, to)));
+    for (oid, (from, to)) in (oids::FIRST_CAST..).zip(pairs) {
+        let has_string = from.category() == 'S' || to.category() == 'S';
+        let context = match coercion(from, to).filter(|_| from != to) {
+            Some(Coercion::Implicit) => "i",
+            Some(Coercion::Assignment) if !has_string => "a",
+            Some(Coercion::Explicit) if !has_string => "e",
+            _ => continue,
+        };
+        rows.row().set("oid", oid).set("castsource", from.oid()).set("casttarget", to.oid());
+        rows.set("castcontext", context).set("castmethod", "i");
     }
 }
 

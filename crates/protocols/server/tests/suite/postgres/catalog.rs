@@ -9,6 +9,16 @@ async fn a_view_keeps_its_meaning_when_its_tables_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn views_within_views_share_the_limit_on_depth() {
+    let served = Served::start().await;
+    let sum = "+1".repeat(120);
+    let inner = format!("create view inner_sum as select 1{sum} as a");
+    let outer = format!("create view outer_sum as select (select a from inner_sum){sum} as a");
+    let steps = [(&*inner, ""), ("select a from inner_sum", "121"), (&*outer, "54001")];
+    served.connect().await.check(&steps).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn enums_and_domains_behave_as_in_postgresql() {
     play(include_str!("types.txt")).await;
 }
