@@ -79,7 +79,7 @@ impl Template {
         let [statement] = statements.as_slice() else { return Ok(None) };
         let placeholders = match statement {
             Statement::Query(syntax) => syntax.0.placeholders,
-            Statement::Write { syntax, .. } => syntax.0.with.placeholders,
+            Statement::Write { syntax, .. } => syntax.placeholders,
             _ => 0,
         };
         let analyze = |lifting| Self::analyze(statement, lifting, declared, scope);

@@ -1,4 +1,4 @@
-//! `insert`, `update` and `delete`: their plans, and what an executor needs to run them.
+//! `insert`, `update`, `delete` and `merge`: their plans, and what an executor needs to run them.
 //!
 //! Where possible, a plan has programs that a shard evaluates against its current rows. It always
 //! has a general form as well, in which the node computes the new rows and guards the old ones.
@@ -6,9 +6,11 @@
 //! A *row* has one value for each column of the schema, followed by its `_key`.
 
 mod host;
+mod statement;
 
 mod change;
 mod insert;
+mod merge;
 mod modify;
 
 mod compiler;
@@ -17,13 +19,14 @@ mod formula;
 mod keys;
 mod layout;
 mod pass;
+mod subscripts;
 
 use std::any::Any;
 use std::sync::{Arc, OnceLock};
 
-use breccia_postgres_values::{Result, Type};
+use breccia_postgres_values::Type;
 
-pub use crate::analyze::writes::analyze;
+pub use crate::analyze::writes::{analyze, children_query};
 pub(crate) use change::Assignment;
 pub use change::Change;
 pub use compiler::Compiled;
@@ -37,12 +40,15 @@ pub use host::{
 pub use insert::{Arbiters, Conflict, Insert, Upsert};
 pub use keys::GivenKey;
 pub use layout::{Identities, Layout, NewRow};
+pub use merge::Merge;
+pub(crate) use merge::{MergeClause, MergeEffect};
 pub(crate) use modify::Selection;
 pub use modify::{Keys, Modify, ShortPath};
 pub use pass::{Computation, Pass, PassInput, PassWork};
+pub use statement::{SetConstraints, Stage, StageWork, Write, WritePlan, WriteSyntax};
+pub(crate) use subscripts::Place;
 
 use crate::UserTable;
-use crate::syntax::{Parser, Token, writes};
 use crate::tree::{Expr, ExprKind, Output};
 
 /// Light work takes microseconds and little stack, so it needs no worker thread.
@@ -53,15 +59,9 @@ pub const LIGHT_BYTES_MAX: usize = 8 << 10;
 const LIGHT_ROUTINES: &str = "+ - * = <> < <= > >= || now current_timestamp current_date \
     localtimestamp statement_timestamp clock_timestamp gen_random_uuid uuidv4 uuidv7 random";
 
-/// A write whose names and types are not resolved yet.
-#[derive(Clone, Debug)]
-pub struct WriteSyntax(pub(crate) Arc<writes::Write>);
-
-/// The plan of a write. It is valid until a table that it names changes.
+/// The plan for the changes to one table.
 #[derive(Debug)]
-pub struct Write {
-    /// The declared or inferred type of each parameter.
-    pub parameters: Vec<Type>,
+pub struct TableWrite {
     /// The columns of `returning`.
     pub outputs: Option<Arc<[Output]>>,
     /// The table that is written.
@@ -79,6 +79,8 @@ pub struct Write {
     pub needs_transaction: Option<&'static str>,
     /// Whether one of the statement's queries has a locking clause.
     pub locks_rows: bool,
+    /// Whether the write can violate a foreign key, or set off the action of one.
+    pub affects_links: bool,
     /// Whether the node's share of the short path is light work, given small parameters.
     pub is_light: bool,
     /// What the executor derives from the plan at its first execution.
@@ -86,54 +88,19 @@ pub struct Write {
     pub(crate) verb: &'static str,
 }
 
-/// The kinds of [`Write`].
+/// The kinds of [`TableWrite`].
 #[derive(Debug)]
 pub enum Operation {
     /// `insert`.
     Insert(Arc<Insert>),
     /// `update` or `delete`.
     Modify(Arc<Modify>),
+    /// `merge`.
+    Merge(Arc<Merge>),
 }
 
-impl WriteSyntax {
-    /// Whether the tokens start as an `insert`, `update` or `delete` does, possibly after `with`.
-    pub fn is_write(tokens: &[Token]) -> bool {
-        let mut symbols = tokens.iter().map(Token::symbol);
-        let mut first = symbols.next();
-        if first == Some("with") {
-            let mut depth = 0_usize;
-            let mut follows_group = false;
-            first = symbols.find(|symbol| {
-                let is_found = follows_group && !matches!(*symbol, "as" | ",");
-                match *symbol {
-                    "(" => depth += 1,
-                    ")" => depth = depth.saturating_sub(1),
-                    _ => {}
-                }
-                follows_group = depth == 0 && *symbol == ")";
-                is_found
-            });
-        }
-        matches!(first, Some("insert" | "update" | "delete"))
-    }
-
-    /// Parses all of `tokens` as one write.
-    pub fn from_tokens(tokens: &[Token]) -> Result<Self> {
-        Ok(Self(Arc::new(writes::statement(&mut Parser::new(tokens)?)?)))
-    }
-
-    /// `INSERT`, `UPDATE` or `DELETE`.
-    pub fn verb(&self) -> &'static str {
-        match &self.0.operation {
-            writes::Operation::Insert(_) => "INSERT",
-            writes::Operation::Modify { change, .. } if change.assignments.is_empty() => "DELETE",
-            writes::Operation::Modify { .. } => "UPDATE",
-        }
-    }
-}
-
-impl Write {
-    /// `INSERT`, `UPDATE` or `DELETE`.
+impl TableWrite {
+    /// `INSERT`, `UPDATE`, `DELETE` or `MERGE`.
     pub fn verb(&self) -> &'static str {
         self.verb
     }
@@ -142,23 +109,25 @@ impl Write {
     pub fn tag(&self, count: u64) -> String {
         match self.operation {
             Operation::Insert(_) => format!("INSERT 0 {count}"),
-            Operation::Modify(_) => format!("{} {count}", self.verb),
+            Operation::Modify(_) | Operation::Merge(_) => format!("{} {count}", self.verb),
         }
     }
 
-    /// What happens to existing rows, unless the statement only inserts.
+    /// What happens to existing rows, unless the statement only inserts or is a merge.
     pub fn change(&self) -> Option<&Change> {
         match &self.operation {
             Operation::Insert(insert) => insert.upsert().map(|upsert| &upsert.change),
             Operation::Modify(modify) => Some(&modify.change),
+            Operation::Merge(_) => None,
         }
     }
 
-    /// The way to build rows, unless the statement is a deletion.
+    /// The way to build rows, unless the statement is a deletion or a merge.
     pub fn layout(&self) -> Option<&Layout> {
         match &self.operation {
             Operation::Insert(insert) => Some(&insert.layout),
             Operation::Modify(modify) => modify.layout.as_ref(),
+            Operation::Merge(_) => None,
         }
     }
 
@@ -170,6 +139,7 @@ impl Write {
                 Operation::Modify(modify) => {
                     matches!(modify.short_path, Some(ShortPath { keys: Keys::Given(_), .. }))
                 }
+                Operation::Merge(_) => false,
             }
     }
 
@@ -183,7 +153,7 @@ impl Write {
                 // Some values, such as a repeated key, need the general form.
                 Conflict::Update(upsert) => upsert.change.filter.is_some(),
             },
-            Operation::Insert(_) | Operation::Modify(_) => false,
+            _ => false,
         };
         may_skip_some || !self.is_by_key()
     }
@@ -199,8 +169,7 @@ impl Write {
         self.returning.as_ref().is_none_or(|formula| formula.only_reads(row_width(&self.table)))
     }
 
-    /// Estimates the plan's size in memory.
-    pub fn size_bytes(&self) -> usize {
+    fn size_bytes(&self) -> usize {
         // An update's expressions also exist as programs, and in the query for its keys.
         let copies = if matches!(self.operation, Operation::Insert(_)) { 1 } else { 4 };
         let size = Size::of(&self.roots());
@@ -223,6 +192,7 @@ impl Write {
                 }
             }
             Operation::Modify(modify) => modify.query.query.roots(&mut roots),
+            Operation::Merge(merge) => merge.roots(&mut roots),
         }
         if let Some(returning) = &self.returning {
             returning.roots(&mut roots);
@@ -245,6 +215,7 @@ impl Write {
                     roots.extend(key.values.iter().chain(compiled.inputs()));
                 }
             }
+            Operation::Merge(_) => return false,
         }
         let padded = self.table.columns.iter().filter(|it| Type::of(it.ty.scalar) == Type::BPCHAR);
         let lengths = padded.filter_map(|it| usize::try_from(it.modifier.length()?).ok());
@@ -252,6 +223,26 @@ impl Write {
         size.expressions <= LIGHT_EXPRESSIONS_MAX
             && size.constant_bytes + lengths.sum::<usize>() <= LIGHT_BYTES_MAX
             && !roots.iter().any(|root| root.contains(&|expr| !is_cheap(expr)))
+    }
+}
+
+impl Operation {
+    pub(crate) fn affects_links(&self, schema: &breccia_schema::Schema) -> bool {
+        let relinks = |change: &Change| {
+            change.moves_rows
+                || change.regenerates(schema)
+                || change.columns().any(|column| schema.is_linked(column))
+        };
+        schema.has_links()
+            && match self {
+                Self::Insert(insert) => {
+                    !schema.foreign_keys.is_empty()
+                        || insert.upsert().is_some_and(|upsert| relinks(&upsert.change))
+                }
+                Self::Modify(modify) if modify.layout.is_none() => !schema.referrers.is_empty(),
+                Self::Modify(modify) => relinks(&modify.change),
+                Self::Merge(_) => true,
+            }
     }
 }
 

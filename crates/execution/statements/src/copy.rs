@@ -54,7 +54,8 @@ impl Statements {
                 self.node.access().check_right_on(Right::Write, name).map_err(definite)?;
             }
             let own = self.within(request);
-            let node = &own.as_deref().unwrap_or(self).node;
+            let statements = own.as_deref().unwrap_or(self);
+            let node = &statements.node;
             let table = node.table(name).await.map_err(definite)?;
             if table.id.get() != target.table.id {
                 return Err(outdated());
@@ -63,7 +64,12 @@ impl Statements {
             let reader = Reader::new(Arc::clone(&target));
             let input = Input { data, reader, memory: request.account.reservation(), request };
             let destination = Destination::new(node, name, &table, &target.schema);
-            request.context().scope(destination.load(input.into_batches(), request)).await
+            let batches = input.into_batches();
+            if target.schema.has_links() {
+                let loading = Box::pin(destination.load_linked(statements, batches, request));
+                return request.context().scope(loading).await;
+            }
+            request.context().scope(destination.load(batches, request)).await
         })
     }
 }

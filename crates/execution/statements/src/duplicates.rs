@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use breccia_node::Node;
-use breccia_postgres_values::{Context, quote_identifier, text};
-use breccia_schema::{Schema, Unique};
+use breccia_postgres_values::{Context, Value, quote_identifier, text};
+use breccia_schema::{KeySource, Schema, Unique};
 use breccia_shard::edits::{Editor, Effect};
 use breccia_shard::typed::RowCodec;
 use breccia_types::edit::{Edit, IfPresent};
@@ -28,13 +28,20 @@ pub(crate) fn describe_row(
     let unique = visible_constraint(node, table, schema, violation)?;
     let row = codec.clone().decode(violation.key.as_bytes(), row).ok()?;
     let context = Context::default();
+    let keys = unique.keys(schema, &mut schema.reader(&row), &mut 0).ok()??;
     let mut names = Vec::new();
     let mut values = Vec::new();
-    for &id in &unique.columns {
-        let column = schema.column_with_id(id)?;
-        let value = row.get(schema.position_of(id)?).filter(|value| !value.is_null())?;
-        names.push(quote_identifier(&column.name));
-        values.push(text::to_string(value, column.ty, &context).ok()?);
+    for (key, (value, ty)) in unique.to_form().keys.iter().zip(keys) {
+        names.push(match &key.source {
+            KeySource::Column(id) => {
+                quote_identifier(&schema.column_with_id(*id)?.name).to_string()
+            }
+            KeySource::Expression(formula) => formula.sql.clone(),
+        });
+        values.push(match value {
+            Value::Null => "null".to_owned(),
+            value => text::to_string(&value, ty, &context).ok()?,
+        });
     }
     Some(format!("Key ({})=({}) already exists.", names.join(", "), values.join(", ")))
 }
@@ -74,10 +81,14 @@ fn visible_constraint<'s>(
 ) -> Option<&'s Unique> {
     let name = violation.constraint.as_deref()?;
     let unique = schema.uniques.iter().find(|unique| unique.name == name)?;
-    let may_read = match node.access().signed_in() {
+    may_read(node, &table.name).then_some(unique)
+}
+
+/// Whether the user may read all rows of a table.
+pub(crate) fn may_read(node: &Node, table: &str) -> bool {
+    match node.access().signed_in() {
         // The node's own check would record a denial in the audit log.
-        Some(user) => user.prefixes(Right::Read, &table.name).contains(&""),
-        None => node.access().check_right_on(Right::Read, &table.name).is_ok(),
-    };
-    may_read.then_some(unique)
+        Some(user) => user.prefixes(Right::Read, table).contains(&""),
+        None => node.access().check_right_on(Right::Read, table).is_ok(),
+    }
 }

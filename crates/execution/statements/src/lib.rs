@@ -13,6 +13,7 @@ mod copy;
 mod ddl;
 mod load;
 mod locking;
+mod references;
 mod transaction;
 mod write;
 
@@ -22,6 +23,7 @@ mod progress;
 mod queries;
 mod reader;
 mod rows;
+mod sequences;
 
 use breccia_node::{Consistency, Node};
 use breccia_reader::overlay::Overlay;

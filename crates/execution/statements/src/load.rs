@@ -17,6 +17,7 @@ use breccia_schema::Schema;
 use breccia_types::Table;
 use breccia_types::kv::Expiry;
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
+use breccia_types::sql_name::SqlName;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 
@@ -227,5 +228,9 @@ fn live_result(Progress { rows, error }: Progress) -> Result<u64> {
 
 /// Adds the line of a `copy` to the error of a row.
 fn at_line(error: Error, table: &str, line: u64) -> Error {
-    if line == 0 { error } else { error.with_context(format!("COPY {table}, line {line}")) }
+    if line == 0 {
+        error
+    } else {
+        error.with_context(format!("COPY {}, line {line}", SqlName::of(table).name))
+    }
 }

@@ -363,8 +363,10 @@ impl<'a> Search<'a> {
             let is_current = is_current(at, result.row.as_ref());
             let verdict = match locked.patience {
                 Patience::NoWait if !result.is_granted => {
-                    let message =
-                        format!("could not obtain lock on row in relation \"{}\"", table.name);
+                    let message = format!(
+                        "could not obtain lock on row in relation \"{}\"",
+                        locked.table.sql_name().name
+                    );
                     return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
                 }
                 _ if has_snapshot && !is_current => return Err(conflict("a concurrent update")),

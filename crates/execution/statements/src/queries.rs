@@ -3,6 +3,7 @@
 use std::future::ready;
 use std::sync::Arc;
 
+use breccia_postgres_dialect::effects::Split;
 use breccia_postgres_dialect::explain::{Executor, Node};
 use breccia_postgres_dialect::reading::Reader;
 use breccia_postgres_dialect::{Analyzed, local, translate};
@@ -36,6 +37,31 @@ impl Statements {
     /// Like [`Statements::rows`], for a query without locking clauses, whose `parameters` may extend
     /// those of the request.
     pub(crate) async fn read<'a>(
+        &self,
+        analyzed: &Arc<Analyzed>,
+        parameters: &Arc<[Value]>,
+        request: Request<'a>,
+        locked: &Locked,
+    ) -> Result<Batches<'a>> {
+        let mut split = None;
+        if Split::may_apply(analyzed) {
+            let analyzed = Arc::clone(analyzed);
+            split = request.compute(move |_, _| Ok(Split::of(&analyzed))).await?;
+        }
+        let Some(Split { source, projection }) = split else {
+            return self.read_directly(analyzed, parameters, request, locked).await;
+        };
+        let batches =
+            Box::pin(self.read_directly(&Arc::new(source), parameters, request, locked)).await?;
+        let parameters = Arc::clone(parameters);
+        let projected = batches.and_then(move |rows| {
+            let (projection, parameters) = (Arc::clone(&projection), Arc::clone(&parameters));
+            request.compute(move |scope, _| projection.apply(rows, &parameters, scope))
+        });
+        Ok(projected.boxed())
+    }
+
+    async fn read_directly<'a>(
         &self,
         analyzed: &Arc<Analyzed>,
         parameters: &Arc<[Value]>,

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use breccia_node::Node;
+use breccia_postgres_dialect::catalog::Counter;
+use breccia_postgres_dialect::effects::reserve;
 use breccia_postgres_dialect::write::Layout;
 pub use breccia_postgres_dialect::write::{Identities, NewRow};
 use breccia_postgres_dialect::{Environment, Scope};
@@ -10,6 +12,7 @@ use breccia_postgres_values::{Result, Value};
 use breccia_schema::Schema;
 use breccia_types::Table;
 
+use crate::Request;
 use crate::errors::definite;
 
 /// Builds rows from the values of some columns.
@@ -39,6 +42,11 @@ impl RowBuilder {
         draw(node, table, &self.0.schema, &needed).await
     }
 
+    /// Draws at once the values of sequences that the defaults of some rows will need.
+    pub(crate) fn reserve(&self, rows: usize, scope: &Scope<'_>) -> Result<()> {
+        reserve(self.0.defaults(), rows, &[], scope)
+    }
+
     /// Builds a row from values that have the types of the given columns.
     ///
     /// # Errors
@@ -53,7 +61,7 @@ impl RowBuilder {
         for (column, value) in self.0.given.iter().zip(values) {
             self.0.set(&mut row, *column, value)?;
         }
-        self.0.finish(&row)
+        self.0.finish(&mut row)
     }
 }
 
@@ -73,4 +81,17 @@ pub(crate) async fn draw(
         }
     }
     Ok(identities)
+}
+
+/// Lets `currval` and `lastval` return the last of the identities that were drawn.
+pub(crate) fn note_drawn(request: Request<'_>, table: &str, schema: &Schema, drawn: &Identities) {
+    for (position, number) in drawn.last_numbers() {
+        if let Some(column) = schema.columns.get(position) {
+            request
+                .host
+                .scope()
+                .session
+                .note_drawn(Counter { table, column: &column.name }, number);
+        }
+    }
 }

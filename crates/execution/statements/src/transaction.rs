@@ -5,7 +5,9 @@ mod locks;
 mod snapshot;
 mod spill;
 mod statement;
+mod suspects;
 mod trial;
+mod watch;
 
 mod commit;
 mod log;
@@ -33,6 +35,8 @@ pub(crate) use self::locks::mode_of;
 use self::log::{ENTRY_BYTES, Log};
 pub(crate) use self::publish::STORE_SIZE;
 use self::spill::SpilledTable;
+use self::suspects::Suspects;
+pub(crate) use self::suspects::{Event, Suspect};
 use crate::Statements;
 use crate::request::grow;
 
@@ -65,6 +69,9 @@ struct Buffer {
     clock: u64,
     /// Whether `on conflict` has relied on a unique value being free.
     has_arbitrated: bool,
+    suspects: Suspects,
+    /// The tables that foreign keys have locked or changed, which needs no permission.
+    trusted: Vec<TableId>,
 }
 
 /// What edits count toward the limits of a transaction.
@@ -154,6 +161,7 @@ impl Transaction {
             log.truncate(mark, &mut buffer.overlay);
             !log.is_empty()
         });
+        buffer.suspects.undo(mark);
         self.memory.set(self.memory_bytes(buffer));
     }
 
@@ -181,7 +189,7 @@ impl Transaction {
     fn memory_bytes(&self, buffer: &Buffer) -> usize {
         let Size { steps, bytes } = buffer.size();
         let read_bytes = buffer.overlay.snapshot().map_or(0, |snapshot| snapshot.bytes());
-        steps * ENTRY_BYTES + 2 * bytes + self.locks.bytes() + read_bytes
+        steps * ENTRY_BYTES + 2 * bytes + self.locks.bytes() + read_bytes + buffer.suspects.bytes()
     }
 }
 

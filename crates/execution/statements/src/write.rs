@@ -1,14 +1,17 @@
-//! Runs `insert`, `update` and `delete`: plans a list of edits, commits it, and retries.
+//! Runs `insert`, `update`, `delete` and `merge`: plans a list of edits, commits it, and retries.
 
 mod edits;
 mod insert;
+mod merge;
 mod modify;
 
 mod arbiters;
 mod buffered;
+mod compound;
 mod draws;
 mod guarded;
 mod large;
+mod linked;
 mod results;
 
 mod evaluator;
@@ -22,7 +25,7 @@ use backon::{BackoffBuilder, ExponentialBuilder};
 use breccia_node::{TableStep, Transactions};
 use breccia_postgres_dialect::Scope;
 use breccia_postgres_dialect::write::{
-    Drawn, Isolation, LIGHT_BYTES_MAX, Operation, Outcome, Write,
+    Drawn, Isolation, LIGHT_BYTES_MAX, Operation, Outcome, TableWrite, Write, WritePlan, Written,
 };
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_types::lock::TableMode;
@@ -34,6 +37,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub use evaluator::PassEvaluator;
 pub use results::RESULT_BYTES_MAX;
 
+pub(crate) use self::compound::Concluded;
 use self::edits::{EditList, Prepared};
 use self::large::Chunk;
 pub(crate) use self::modify::bytes_of;
@@ -62,7 +66,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// One execution of a write.
 struct Execution<'a> {
     statements: &'a Statements,
-    write: &'a Arc<Write>,
+    write: &'a Arc<TableWrite>,
     prepared: &'a Prepared,
     table: Arc<Table>,
     request: Request<'a>,
@@ -82,6 +86,23 @@ impl Statements {
         write: &'a Arc<Write>,
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<Outcome>> {
+        match &write.plan {
+            WritePlan::Single(write) => self.write_table(write, request),
+            WritePlan::Compound(stages) => {
+                request.context().scope(self.write_compound(write, stages, request)).boxed()
+            }
+            WritePlan::Constraints(set) => Box::pin(request.context().scope(async move {
+                self.set_constraints(set, request).await?;
+                Ok(Outcome::Done(Written::default()))
+            })),
+        }
+    }
+
+    fn write_table<'a>(
+        &'a self,
+        write: &'a Arc<TableWrite>,
+        request: Request<'a>,
+    ) -> BoxFuture<'a, Result<Outcome>> {
         let Some((own, transaction)) = self.within(request).zip(request.transaction) else {
             return self.run_write(write, request);
         };
@@ -94,24 +115,15 @@ impl Statements {
 
     fn run_write<'a>(
         &'a self,
-        write: &'a Arc<Write>,
+        write: &'a Arc<TableWrite>,
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<Outcome>> {
         Box::pin(request.context().scope(async move {
             self.sql.check_available().await?;
             request.take_snapshot().await?;
-            let table = match self.node.table(&write.table.name).await {
-                Ok(table) if self.is_described(write, &table) => table,
-                Ok(_) | Err(RequestError::UnknownTable { .. }) => return Ok(Outcome::Outdated),
-                Err(error) => return Err(definite(error)),
+            let Some(mut execution) = self.execution(write, request).await? else {
+                return Ok(Outcome::Outdated);
             };
-            let prepared = Prepared::of(write)?;
-            let drawn = Drawn::default();
-            let mut execution =
-                Execution { statements: self, write, prepared, table, request, drawn, chunk: None };
-            if !write.is_by_key() {
-                self.check_may_write(&write.table.name)?;
-            }
             if is_non_atomic(write, request) || loads_private_copy(write, request) {
                 return execution.non_atomic().boxed().await;
             }
@@ -121,17 +133,50 @@ impl Statements {
             {
                 return Ok(outcome);
             }
-            if let Some(transaction) = request.transaction {
-                transaction.make_room(request).await?;
+            match request.transaction {
+                Some(transaction) => transaction.make_room(request).await?,
+                None if write.affects_links => return execution.write_linked().boxed().await,
+                None => {}
             }
-            match execution.atomic().await {
+            let outcome = match execution.atomic().await {
                 Err(error) if is_outgrown(&error) => execution.write_large().boxed().await,
                 result => result,
+            }?;
+            if let Some(transaction) = request.transaction {
+                self.settle(transaction, request).await?;
             }
+            Ok(outcome)
         }))
     }
 
-    fn is_described(&self, write: &Write, table: &Table) -> bool {
+    /// Returns `None` if the table is no longer the one for which the write was planned.
+    async fn execution<'a>(
+        &'a self,
+        write: &'a Arc<TableWrite>,
+        request: Request<'a>,
+    ) -> Result<Option<Execution<'a>>> {
+        let table = match self.node.table(&write.table.name).await {
+            Ok(table) if self.is_described(write, &table) => table,
+            Ok(_) | Err(RequestError::UnknownTable { .. }) => return Ok(None),
+            Err(error) => return Err(definite(error)),
+        };
+        if !write.is_by_key() {
+            self.check_may_write(&write.table.name)?;
+        }
+        let prepared = Prepared::of(write)?;
+        let drawn = Drawn::default();
+        Ok(Some(Execution {
+            statements: self,
+            write,
+            prepared,
+            table,
+            request,
+            drawn,
+            chunk: None,
+        }))
+    }
+
+    fn is_described(&self, write: &TableWrite, table: &Table) -> bool {
         table.id.get() == write.table.id
             && self.node.catalog().schema_of(table.id).map(|schema| schema.revision)
                 == revision(write)
@@ -154,7 +199,7 @@ impl Statements {
 
 /// The non-atomic mode is a permission. A statement that cannot use it, or has no use for it,
 /// stays atomic.
-fn is_non_atomic(write: &Write, request: Request<'_>) -> bool {
+fn is_non_atomic(write: &TableWrite, request: Request<'_>) -> bool {
     request.options.is_non_atomic
         && request.transaction.is_none()
         && write.needs_transaction.is_none()
@@ -162,17 +207,17 @@ fn is_non_atomic(write: &Write, request: Request<'_>) -> bool {
 }
 
 /// An `insert … select` into a private copy is atomic at any size.
-fn loads_private_copy(write: &Write, request: Request<'_>) -> bool {
+fn loads_private_copy(write: &TableWrite, request: Request<'_>) -> bool {
     matches!(write.operation, Operation::Insert(_))
         && write.needs_transaction.is_none()
         && request.transaction.is_some_and(|it| it.is_private(TableId::new(write.table.id)))
 }
 
-fn allows_short_path(write: &Write, request: Request<'_>) -> bool {
+fn allows_short_path(write: &TableWrite, request: Request<'_>) -> bool {
     !request.options.skips_short_paths && write.is_reported()
 }
 
-fn revision(write: &Write) -> Option<u64> {
+fn revision(write: &TableWrite) -> Option<u64> {
     write.table.schema.as_ref().map(|schema| schema.revision)
 }
 
@@ -317,6 +362,7 @@ impl Execution<'_> {
             let list = match &self.write.operation {
                 Operation::Insert(insert) => execution.plan_insert(insert).await?,
                 Operation::Modify(modify) => execution.plan_modify(modify).await?,
+                Operation::Merge(merge) => execution.plan_merge(merge).boxed().await?,
             };
             list.reserve_copies().await?;
             Ok::<_, Error>(list)

@@ -32,6 +32,8 @@ enum Stage {
     /// The recursive term has read the query.
     Recursed,
     Done,
+    /// A write without `returning`.
+    Unreadable,
 }
 
 impl<'a> Analyzer<'a> {
@@ -39,12 +41,7 @@ impl<'a> Analyzer<'a> {
         let first = self.ctes.len();
         let stage = if syntax.is_recursive { Stage::Waiting } else { Stage::Hidden };
         for ast::Cte { alias, position, .. } in &syntax.ctes {
-            if self.ctes.iter().skip(first).any(|entry| entry.alias.name == alias.name) {
-                return position.locate(fail(
-                    SqlState::DUPLICATE_ALIAS,
-                    format!("WITH query name \"{}\" specified more than once", alias.name),
-                ));
-            }
+            position.locate(self.check_cte_name(first, alias))?;
             self.ctes.push(CteEntry {
                 alias,
                 id: CteId(self.cte_count),
@@ -73,6 +70,30 @@ impl<'a> Analyzer<'a> {
             ctes.push(cte);
         }
         Ok(ctes)
+    }
+
+    /// Fails if one of the queries from `first` on has the name.
+    pub(super) fn check_cte_name(&self, first: usize, alias: &Alias) -> Result<()> {
+        if self.ctes.iter().skip(first).any(|entry| entry.alias.name == alias.name) {
+            let message = format!("WITH query name \"{}\" specified more than once", alias.name);
+            return fail(SqlState::DUPLICATE_ALIAS, message);
+        }
+        Ok(())
+    }
+
+    /// Lets later queries read the result of a write, if it has one.
+    pub(super) fn declare_write(
+        &mut self,
+        alias: &'a Alias,
+        outputs: Option<&[Output]>,
+    ) -> Result<CteId> {
+        let id = CteId(self.cte_count);
+        self.cte_count += 1;
+        let stage = if outputs.is_some() { Stage::Done } else { Stage::Unreadable };
+        let mut outputs = outputs.unwrap_or_default().to_vec();
+        rename(outputs.iter_mut().map(|output| &mut output.name).collect(), alias)?;
+        self.ctes.push(CteEntry { alias, id, depth: 0, stage, outputs, shapes: Vec::new() });
+        Ok(id)
     }
 
     fn entry(&mut self, index: usize) -> Result<&mut CteEntry<'a>> {
@@ -127,6 +148,10 @@ impl<'a> Analyzer<'a> {
         match entry.stage {
             Stage::Done => {}
             Stage::RecursiveTerm if !is_in_expression => entry.stage = Stage::Recursed,
+            Stage::Unreadable => {
+                let message = format!("WITH query \"{name}\" does not have a RETURNING clause");
+                return fail(SqlState::FEATURE_NOT_SUPPORTED, message);
+            }
             Stage::Waiting => return Err(Error::unsupported("reading a later query of WITH")),
             _ => {
                 return fail(

@@ -1,27 +1,35 @@
 //! Writes: their table, `update` and `delete`, and `returning`.
 
+mod arbiters;
 mod assignments;
 mod insert;
+mod links;
+mod merge;
+mod statement;
 
 use std::sync::{Arc, OnceLock};
 
 use breccia_postgres_values::limits::NAME_BYTES_MAX;
 use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, quote_identifier};
+use breccia_schema::Object;
 use breccia_types::redis::Database;
 
 pub(crate) use assignments::default_of;
+pub use links::children_query;
+pub use statement::analyze;
 
 use super::analyzer::{Analyzer, Clause, Role};
 use super::joins::cross;
 use super::namespace::{Named, Range};
-use super::{check, hints};
+use super::{fail, hints};
+use crate::UserTable;
+use crate::catalog::Relation;
 use crate::syntax::ast::{self, Item};
 use crate::syntax::writes as syntax;
 use crate::tree::{Column, Cte, Expr, Output, Source, TableView, Varying};
 use crate::write::{
-    Change, Formula, GivenKey, Modify, Operation, Selection, Write, WriteSyntax, row_width,
+    Change, Formula, GivenKey, Modify, Operation, Selection, TableWrite, row_width,
 };
-use crate::{Scope, UserTable};
 
 /// The table that a statement writes.
 struct Destination {
@@ -51,28 +59,20 @@ struct Clauses {
     needs_transaction: Option<&'static str>,
 }
 
-/// Analyzes and compiles a write. The type of a parameter that is `None` or beyond the list is
-/// inferred.
-pub fn analyze(
-    syntax: &WriteSyntax,
-    parameters: &[Option<Type>],
-    scope: &Scope<'_>,
-) -> Result<Write> {
-    Analyzer::declaring(*scope, parameters).write(syntax)
-}
-
 impl<'a> Analyzer<'a> {
-    pub(crate) fn write(&mut self, syntax: &'a WriteSyntax) -> Result<Write> {
-        let verb = syntax.verb();
-        self.may_lock = true;
-        let syntax = &*syntax.0;
+    /// No column may be defined yet. `earlier` stands for the results of the earlier stages.
+    fn table_write(&mut self, syntax: &'a syntax::Write, earlier: &[Cte]) -> Result<TableWrite> {
+        // The name of the table never means a query of `with`.
+        let outer = std::mem::take(&mut self.ctes);
         let mut to = syntax.position.locate(self.destination(syntax))?;
-        to.ctes = self.with(&syntax.with)?;
+        self.ctes = outer;
+        to.ctes = earlier.iter().cloned().chain(self.with(&syntax.with)?).collect();
         let clauses = match &syntax.operation {
             syntax::Operation::Insert(insert) => self.insert(&to, insert, &syntax.returning),
             syntax::Operation::Modify { change, from } => {
                 self.modify(&to, change, from, &syntax.returning)
             }
+            syntax::Operation::Merge(merge) => self.merge_into(&to, merge, &syntax.returning),
         }?;
         let Returning { outputs, values, queried } = clauses.returning;
         let returns = !syntax.returning.is_empty();
@@ -83,31 +83,42 @@ impl<'a> Analyzer<'a> {
         let returning = returning.transpose()?;
         let upsert = match &clauses.operation {
             Operation::Insert(insert) => insert.upsert().map(|upsert| &*upsert.formula),
-            Operation::Modify(_) => None,
+            Operation::Modify(_) | Operation::Merge(_) => None,
         };
         let formulas = Vec::from_iter(upsert.into_iter().chain(returning.as_deref()));
-        let mut write = Write {
+        let schema = to.table.schema.as_deref();
+        let is_linked = schema.is_some_and(breccia_schema::Schema::has_links);
+        let mut write = TableWrite {
+            affects_links: schema.is_some_and(|schema| clauses.operation.affects_links(schema)),
             draws: self.draws(&formulas)?,
             returning,
-            parameters: self.parameters.clone(),
             outputs: returns.then(|| outputs.into()),
             table: to.table,
             operation: clauses.operation,
             fixed_key: None,
             needs_transaction: (clauses.needs_transaction.or(returns.then_some("RETURNING")))
-                .or((self.lock_count > 0).then_some("a locking clause")),
+                .or((self.lock_count > 0).then_some("a locking clause"))
+                .or(is_linked.then_some("a foreign key")),
             locks_rows: self.lock_count > 0,
             is_light: false,
             cache: OnceLock::new(),
-            verb,
+            verb: syntax.verb(),
         };
-        check(&write.roots(), self.bound_parameters())?;
         write.is_light = write.weighs_little();
         write.fixed_key = GivenKey::fixed(&write.table, &write.operation);
         Ok(write)
     }
 
     fn destination(&mut self, syntax: &syntax::Write) -> Result<Destination> {
+        let name = &syntax.table;
+        match self.scope.find_relation(self.schema(&name.qualifiers)?, &name.last) {
+            Some(Relation::Table(table)) => check_is_table(table, "change")?,
+            Some(Relation::Sequence(_)) => {
+                let message = format!("cannot change sequence \"{}\"", name.last);
+                return fail(SqlState::WRONG_OBJECT_TYPE, message);
+            }
+            _ => {}
+        }
         let mut source = self.table(&syntax.table)?;
         let Source::Table { table, view, columns, alias, .. } = &mut source else {
             return Err(Error::unsupported("writing to a system table"));
@@ -231,6 +242,23 @@ impl<'a> Analyzer<'a> {
     }
 }
 
+/// Fails for an object whose rows no write may change. `action` is a verb for the message.
+pub(crate) fn check_is_table(table: &UserTable, action: &str) -> Result<()> {
+    let name = table.sql_name().name;
+    let kind = match table.schema.as_ref().and_then(|schema| schema.object.as_ref()) {
+        None => return Ok(()),
+        Some(Object::View(_)) if action == "change" => {
+            return Err(Error::unsupported(format_args!("writing to the view \"{name}\""))
+                .with_hint("Write to the tables of the view instead."));
+        }
+        Some(Object::View(_)) => "view",
+        Some(Object::MaterializedView(_)) => "materialized view",
+        Some(Object::Sequence(_)) => "sequence",
+        Some(_) => "non-table relation",
+    };
+    fail(SqlState::WRONG_OBJECT_TYPE, format!("cannot {action} {kind} \"{name}\""))
+}
+
 /// Names what keeps the leaders from evaluating a change for each row by itself.
 fn needs_transaction(change: &Change, to: &Destination) -> Option<&'static str> {
     let exprs = || change.filter.iter().chain(change.assignments.iter().map(|it| &it.value));
@@ -246,6 +274,10 @@ fn needs_transaction(change: &Change, to: &Destination) -> Option<&'static str> 
         Some("assigning to a unique column")
     } else if !change.identities.is_empty() {
         Some("assigning new identities")
+    } else if change.has_subscripts() {
+        Some("assigning to a subscript")
+    } else if schema.is_some_and(|schema| change.regenerates(schema)) {
+        Some("a generated column")
     } else {
         let read = Formula::columns_read(&mut exprs());
         read.iter().any(|id| Some(id.index()) == version).then_some("reading _version")
@@ -269,6 +301,11 @@ impl Destination {
         columns.get(..row_width(&self.table)).unwrap_or(columns)
     }
 
+    fn named(&self, name: &str) -> Result<Column> {
+        let column = self.table.position(name).and_then(|position| self.columns.get(position));
+        column.copied().ok_or_else(|| Error::internal(format_args!("a table has no column {name}")))
+    }
+
     fn own_range(&self) -> Range {
         let own = self.table.sql_name();
         let range = self.range(self.alias.as_deref().unwrap_or(&own.name), &self.columns);
@@ -290,8 +327,8 @@ impl Destination {
     }
 
     fn position(&self, column: &syntax::ColumnName) -> Result<usize> {
-        let syntax::ColumnName { name, position } = column;
-        let table = &self.table.name;
+        let syntax::ColumnName { name, position, .. } = column;
+        let table = self.table.sql_name().name;
         position.locate(match self.table.position(name) {
             Some(found) if found < self.assignable()? => Ok(found),
             Some(_) => Err(Error::unsupported(format_args!("assigning to {name}"))),

@@ -6,6 +6,7 @@ use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_schema::Schema;
 
 use super::{CopyFormat, CopyOptions, ForcedColumns};
+use crate::analyze::writes::check_is_table;
 use crate::catalog::{Relation, Scope, TableColumn, UserTable};
 use crate::syntax::ast::Name;
 use crate::syntax::syntax_error;
@@ -191,10 +192,18 @@ impl CopyFrom {
                 "Use `breccia import`, or convert the table: ALTER TABLE ... SET (typed = true).",
             )
         })?;
+        let generated = |at: usize| schema.columns.get(at).filter(|it| it.generation.is_some());
         let mut given = positions(&table, &self.columns)?;
         if given.is_empty() {
             let visible = table.columns.iter().enumerate().filter(|(_, column)| !column.is_hidden);
-            given.extend(visible.map(|(position, _)| position));
+            given.extend(
+                visible.map(|(position, _)| position).filter(|it| generated(*it).is_none()),
+            );
+        }
+        if let Some(column) = given.iter().find_map(|it| generated(*it)) {
+            let message = format!("column \"{}\" is a generated column", column.name);
+            return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message)
+                .with_detail("Generated columns cannot be used in COPY."));
         }
         let null = forced(self.null.as_ref(), &table, &given)?;
         let not_null = forced(self.not_null.as_ref(), &table, &given)?;
@@ -220,7 +229,9 @@ impl CopyFrom {
             _ => return Err(Error::unsupported("a reference to another database")),
         };
         match scope.find_relation(schema, &name.last) {
-            Some(Relation::Table(table)) => Ok(Arc::clone(table)),
+            Some(Relation::Table(table)) => {
+                check_is_table(table, "copy to").map(|()| Arc::clone(table))
+            }
             Some(_) => {
                 let message = format!("\"{name}\" is not a user table");
                 Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message))
@@ -238,7 +249,7 @@ fn positions(table: &UserTable, names: &[String]) -> Result<Vec<usize>> {
     for name in names {
         let found = table.columns.iter().position(|it| it.name == *name && !it.is_hidden);
         let position = found.ok_or_else(|| {
-            let message = format!("table \"{}\" has no column \"{name}\"", table.name);
+            let message = format!("table \"{}\" has no column \"{name}\"", table.sql_name().name);
             Error::new(SqlState::UNDEFINED_COLUMN, message)
         })?;
         if positions.contains(&position) {

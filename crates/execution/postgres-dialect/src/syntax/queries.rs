@@ -5,7 +5,8 @@ use breccia_postgres_values::Result;
 use breccia_types::lock::RowMode;
 
 use super::ast::{
-    Body, Cte, Group, Item, Kind, Lock, Position, Query, Select, Sort, SourceKind, Step, Window,
+    Alias, Body, Cte, Group, Item, Kind, Lock, Position, Query, Select, Sort, SourceKind, Step,
+    Window,
 };
 use super::operators::Precedence;
 use super::parser::Parser;
@@ -66,12 +67,18 @@ impl Parser<'_> {
         Ok(query)
     }
 
-    pub(super) fn cte(&mut self) -> Result<Cte> {
-        let position = self.position();
+    /// Parses an item of `with` up to its parenthesis.
+    pub(super) fn cte_head(&mut self) -> Result<Alias> {
         let alias = self.alias()?;
         if !self.eat("as materialized") && !self.eat("as not materialized") {
             self.expect("as")?;
         }
+        Ok(alias)
+    }
+
+    pub(super) fn cte(&mut self) -> Result<Cte> {
+        let position = self.position();
+        let alias = self.cte_head()?;
         let query = self.enclosed_query()?;
         if matches!(self.peek(), "search" | "cycle") {
             return Err(self.unsupported("SEARCH or CYCLE in a recursive query"));
@@ -119,7 +126,11 @@ impl Parser<'_> {
             self.eat("only");
             select_all(self.position(), SourceKind::Table(self.name()?))
         } else if matches!(self.peek(), "insert" | "update" | "delete" | "merge") {
-            return Err(self.unsupported(&format!("{} within a query", self.peek().to_uppercase())));
+            return Err(self
+                .unsupported(&format!("{} within a query", self.peek().to_uppercase()))
+                .with_hint(
+                    "A write must be in the WITH clause at the top level of its statement.",
+                ));
         } else {
             return self.enclosed_query();
         };

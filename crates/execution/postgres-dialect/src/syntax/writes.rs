@@ -1,7 +1,12 @@
 //! The grammar of `insert`, `update` and `delete`.
 
+mod merge;
+mod statement;
+
 use breccia_postgres_values::Result;
 
+pub(crate) use self::merge::{Merge, MergeAction, MergeClause, Pairing};
+pub(crate) use self::statement::{Compound, Last, Part, SetConstraints, Statement};
 use super::ast::{Body, Item, Name, Node, Position, Query, Source};
 use super::parser::Parser;
 use super::syntax_error;
@@ -25,6 +30,7 @@ pub(crate) enum Operation {
         change: Change,
         from: Vec<Source>,
     },
+    Merge(Box<Merge>),
 }
 
 #[derive(Debug)]
@@ -39,6 +45,14 @@ pub(crate) struct Insert {
 pub(crate) struct ColumnName {
     pub name: String,
     pub position: Position,
+    pub subscripts: Vec<Subscript>,
+}
+
+/// A part of a column that `set` names.
+#[derive(Debug)]
+pub(crate) enum Subscript {
+    Index(Node),
+    Slice { lower: Option<Node>, upper: Option<Node> },
 }
 
 /// The value of an identity column that is not used.
@@ -89,11 +103,15 @@ pub(crate) enum Assigned {
     Query(Box<Query>),
 }
 
-pub(crate) fn statement(parser: &mut Parser<'_>) -> Result<Write> {
-    let mut write = parser.nested(4, clauses)?;
-    parser.finish()?;
-    write.with.placeholders = parser.placeholders.len();
-    Ok(write)
+impl Write {
+    pub(crate) fn verb(&self) -> &'static str {
+        match &self.operation {
+            Operation::Insert(_) => "INSERT",
+            Operation::Modify { change, .. } if change.assignments.is_empty() => "DELETE",
+            Operation::Modify { .. } => "UPDATE",
+            Operation::Merge(_) => "MERGE",
+        }
+    }
 }
 
 fn clauses(parser: &mut Parser<'_>) -> Result<Write> {
@@ -102,15 +120,14 @@ fn clauses(parser: &mut Parser<'_>) -> Result<Write> {
     if with.is_recursive || parser.eat("with") {
         with.ctes = parser.list(Parser::cte)?;
     }
-    let is_insert = parser.eat("insert");
-    let is_update = !is_insert && parser.eat("update");
-    if is_insert {
-        parser.expect("into")?;
-    } else {
-        if !is_update {
-            parser.expect("delete")?;
-            parser.expect("from")?;
-        }
+    let verb = parser.peek();
+    match verb {
+        "insert" | "merge" => parser.expect(verb).and_then(|()| parser.expect("into"))?,
+        "update" => parser.expect(verb)?,
+        _ => parser.expect("delete").and_then(|()| parser.expect("from"))?,
+    }
+    let is_insert = verb == "insert";
+    if !is_insert {
         parser.eat("only");
     }
     if !parser.is_identifier() {
@@ -121,7 +138,11 @@ fn clauses(parser: &mut Parser<'_>) -> Result<Write> {
     let has_alias =
         parser.eat("as") || (!is_insert && parser.is_identifier() && parser.peek() != "set");
     let alias = has_alias.then(|| parser.identifier()).transpose()?;
-    let operation = if is_insert { insert(parser) } else { modify(parser, is_update) }?;
+    let operation = match verb {
+        "insert" => insert(parser),
+        "merge" => merge::merge(parser),
+        _ => modify(parser, verb == "update"),
+    }?;
     if parser.eat("returning with") {
         return Err(parser.unsupported("renaming OLD and NEW in RETURNING"));
     }
@@ -131,6 +152,12 @@ fn clauses(parser: &mut Parser<'_>) -> Result<Write> {
 }
 
 fn insert(parser: &mut Parser<'_>) -> Result<Operation> {
+    let mut insert = inserted(parser)?;
+    insert.conflict = parser.eat("on conflict").then(|| conflict(parser)).transpose()?;
+    Ok(Operation::Insert(Box::new(insert)))
+}
+
+fn inserted(parser: &mut Parser<'_>) -> Result<Insert> {
     let has_columns = parser.peek() == "(" && !parser.is_query_ahead(0);
     let columns = if has_columns { parser.enclosed_list(column)? } else { Vec::new() };
     let overriding = if parser.eat("overriding system value") {
@@ -143,20 +170,34 @@ fn insert(parser: &mut Parser<'_>) -> Result<Operation> {
     } else {
         rows(parser)?
     };
-    let conflict = parser.eat("on conflict").then(|| conflict(parser)).transpose()?;
-    Ok(Operation::Insert(Box::new(Insert { columns, overriding, rows, conflict })))
+    if columns.iter().any(|column| !column.subscripts.is_empty()) {
+        return Err(parser.unsupported("inserting into a subscript"));
+    }
+    Ok(Insert { columns, overriding, rows, conflict: None })
 }
 
 fn column(parser: &mut Parser<'_>) -> Result<ColumnName> {
     let position = parser.position();
     let name = parser.identifier()?;
-    match parser.peek() {
-        "[" => Err(parser.unsupported("assigning to a subscript")),
-        "." => Err(parser
-            .unsupported("assigning to a qualified name")
-            .with_hint("Name the column without its table.")),
-        _ => Ok(ColumnName { name, position }),
+    let mut subscripts = Vec::new();
+    while parser.eat("[") {
+        parser.grow(1)?;
+        let lower = (parser.peek() != ":").then(|| parser.expr()).transpose()?;
+        subscripts.push(match (lower, parser.eat(":")) {
+            (Some(index), false) => Subscript::Index(index),
+            (lower, _) => {
+                let upper = (parser.peek() != "]").then(|| parser.expr()).transpose()?;
+                Subscript::Slice { lower, upper }
+            }
+        });
+        parser.expect("]")?;
     }
+    if parser.peek() == "." {
+        return Err(parser
+            .unsupported("assigning to a qualified name")
+            .with_hint("Name the column without its table."));
+    }
+    Ok(ColumnName { name, position, subscripts })
 }
 
 fn rows(parser: &mut Parser<'_>) -> Result<Rows> {

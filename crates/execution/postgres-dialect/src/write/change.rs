@@ -1,8 +1,9 @@
 //! The `set` and `where` clauses of an update, an upsert or a deletion.
 
 use breccia_postgres_values::{Result, Value};
+use breccia_schema::Schema;
 
-use super::{Identities, Layout};
+use super::{Identities, Layout, Place};
 use crate::Scope;
 use crate::translate::folded;
 use crate::tree::{Expr, ExprKind};
@@ -23,14 +24,49 @@ pub(crate) struct Assignment {
     pub columns: Vec<usize>,
     /// The value of the only column, or else a record that may be null. No modifier is applied.
     pub value: Expr,
+    pub place: Place,
+    pub subscripts: Vec<Expr>,
+}
+
+impl Assignment {
+    pub(crate) const fn whole(columns: Vec<usize>, value: Expr) -> Self {
+        Self { columns, value, place: Place::Whole, subscripts: Vec::new() }
+    }
 }
 
 impl Change {
     pub(crate) fn values(&self) -> Vec<Expr> {
-        self.assignments.iter().map(|assignment| assignment.value.clone()).collect()
+        let all =
+            self.assignments.iter().flat_map(|it| [&it.value].into_iter().chain(&it.subscripts));
+        all.cloned().collect()
     }
 
-    /// Changes `row`, and consumes one of `values` for each assignment.
+    /// The positions of the columns that are assigned.
+    pub(crate) fn columns(&self) -> impl Iterator<Item = usize> + '_ {
+        self.assignments.iter().flat_map(|it| &it.columns).chain(&self.identities).copied()
+    }
+
+    /// The positions of the generated columns that must be computed again.
+    pub(crate) fn regenerated<'a>(
+        &'a self,
+        schema: &'a Schema,
+    ) -> impl Iterator<Item = usize> + 'a {
+        schema.columns.iter().enumerate().filter_map(|(position, column)| {
+            let read = column.generation.as_ref()?.formula.columns.iter();
+            let mut inputs = read.filter_map(|id| schema.position_of(*id)).chain([position]);
+            inputs.any(|input| self.columns().any(|it| it == input)).then_some(position)
+        })
+    }
+
+    pub(crate) fn regenerates(&self, schema: &Schema) -> bool {
+        self.regenerated(schema).next().is_some()
+    }
+
+    pub(crate) fn has_subscripts(&self) -> bool {
+        self.assignments.iter().any(|it| it.place != Place::Whole)
+    }
+
+    /// Changes `row`, and consumes one of `values` for each assignment and each subscript.
     pub fn assign(
         &self,
         layout: &Layout,
@@ -49,9 +85,12 @@ impl Change {
         row: &mut [Value],
         values: &mut dyn Iterator<Item = Value>,
     ) -> Result<()> {
-        for (Assignment { columns, .. }, value) in self.assignments.iter().zip(values) {
+        for Assignment { columns, place, subscripts, .. } in &self.assignments {
+            let value = values.next().unwrap_or_default();
             if let [column] = columns.as_slice() {
-                layout.set(row, *column, value)?;
+                let subscripts = Vec::from_iter((&mut *values).take(subscripts.len()));
+                let old = row.get_mut(*column).map(std::mem::take).unwrap_or_default();
+                layout.set(row, *column, place.assign(old, &subscripts, value)?)?;
                 continue;
             }
             let fields = value.record().unwrap_or_default();
@@ -71,14 +110,20 @@ impl Change {
         scope: &Scope<'_>,
     ) -> Result<Self> {
         let mut assignments = Vec::new();
-        for Assignment { columns, value } in &self.assignments {
+        for Assignment { columns, value, place, subscripts } in &self.assignments {
             let value = folded(value, parameters, scope)?;
-            if let (ExprKind::Constant(value), [column], Some(layout)) =
-                (&value.kind, columns.as_slice(), layout)
+            if let (ExprKind::Constant(value), [column], Some(layout), Place::Whole) =
+                (&value.kind, columns.as_slice(), layout, place)
             {
                 layout.fit(*column, value.clone())?;
             }
-            assignments.push(Assignment { columns: columns.clone(), value });
+            let subscripts = subscripts.clone();
+            assignments.push(Assignment {
+                columns: columns.clone(),
+                value,
+                place: *place,
+                subscripts,
+            });
         }
         let filter = self.filter.as_ref().map(|it| folded(it, parameters, scope)).transpose()?;
         let identities = self.identities.clone();

@@ -3,9 +3,9 @@
 //! Only the operations that depend on the stored row become part of a program. The node computes
 //! everything else, with any function, and passes it as arguments.
 
-use breccia_postgres_values::{Error, Modifier, Result, Type, Value, cast, meter};
+use breccia_postgres_values::{Error, Modifier, Pattern, Result, Type, Value, cast, meter};
 use breccia_schema::limits::PROGRAM_NODES_MAX;
-use breccia_schema::{Assignment, Function, Program};
+use breccia_schema::{Assignment, Function, Program, Schema};
 
 use super::{Change, row_width};
 use crate::tree::{ColumnId, Expr, ExprKind, RoutineRef, When};
@@ -46,7 +46,7 @@ pub(super) struct Compiler<'a> {
     columns: &'a [TableColumn],
     /// The position of `_key`, which follows the columns of the schema.
     key: usize,
-    is_typed: bool,
+    schema: Option<&'a Schema>,
     /// The columns whose values cannot change while a row keeps its key.
     fixed: &'a [usize],
     allowed: Arguments,
@@ -119,7 +119,7 @@ impl<'a> Compiler<'a> {
         Self {
             columns: &table.columns,
             key: row_width(table) - 1,
-            is_typed: table.schema.is_some(),
+            schema: table.schema.as_deref(),
             allowed: Arguments::Any,
             ..Self::default()
         }
@@ -146,7 +146,8 @@ impl<'a> Compiler<'a> {
     pub(super) fn change(self, conditions: &[&Expr], change: &Change) -> Option<Compiled> {
         let is_possible = !change.moves_rows
             && change.identities.is_empty()
-            && (self.is_typed || conditions.is_empty());
+            && !change.has_subscripts()
+            && self.schema.map_or(conditions.is_empty(), |schema| !change.regenerates(schema));
         if !is_possible {
             return None;
         }
@@ -159,7 +160,7 @@ impl<'a> Compiler<'a> {
 
     fn programs(mut self, conditions: &[&Expr], change: &Change) -> Option<Compiled> {
         let mut assignments = Vec::new();
-        for super::Assignment { columns, value } in &change.assignments {
+        for super::Assignment { columns, value, .. } in &change.assignments {
             let [column] = *columns.as_slice() else { return None };
             let modifier = self.columns.get(column).filter(|_| column < self.key)?.modifier;
             let program = if is_invariant(value) {
@@ -266,14 +267,18 @@ impl<'a> Compiler<'a> {
     }
 
     fn call(&mut self, routine: RoutineRef, arguments: &[Expr], result: Type) -> Result<Program> {
-        let function = function(routine, &crate::evaluate::types_of(arguments), result)?;
+        let function = self.function(routine, &crate::evaluate::types_of(arguments), result)?;
         Ok(Program::Call { function, arguments: self.all(arguments)? })
     }
 
     fn cast(&mut self, operand: &Expr, target: &Expr) -> Result<Program> {
         let Expr { ty, modifier, .. } = *target;
         let impossible = || unfit(&format!("a cast from {} to {ty}", operand.ty));
-        let program = self.expr(operand)?.cast(operand.ty, ty).ok_or_else(impossible)?;
+        let from = if operand.ty.is_enum() { Type::TEXT } else { operand.ty };
+        if ty.enumeration().is_some() || from.enumeration().is_some() {
+            return Err(impossible());
+        }
+        let program = self.expr(operand)?.cast(from, ty).ok_or_else(impossible)?;
         if modifier == Modifier::NONE {
             return Ok(program);
         }
@@ -281,7 +286,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn distinct(&mut self, equals: RoutineRef, left: &Expr, right: &Expr) -> Result<Program> {
-        let function = function(equals, &[left.ty, right.ty], Type::BOOL)?;
+        let function = self.function(equals, &[left.ty, right.ty], Type::BOOL)?;
         let left = self.share(left)?;
         let right = self.share(right)?;
         let arguments = vec![self.copy(&left)?, self.copy(&right)?];
@@ -290,7 +295,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn null_if(&mut self, equals: RoutineRef, left: &Expr, right: &Expr) -> Result<Program> {
-        let function = function(equals, &[left.ty, right.ty], Type::BOOL)?;
+        let function = self.function(equals, &[left.ty, right.ty], Type::BOOL)?;
         let left = self.share(left)?;
         let arguments = vec![self.copy(&left)?, self.expr(right)?];
         let is_equal = Program::Call { function, arguments };
@@ -315,7 +320,7 @@ impl<'a> Compiler<'a> {
         array: &Expr,
     ) -> Result<Program> {
         let types = [left.ty, array.ty.element().unwrap_or(array.ty)];
-        let function = function(operator, &types, Type::BOOL)?;
+        let function = self.function(operator, &types, Type::BOOL)?;
         let left = Box::new(self.expr(left)?);
         Ok(Program::Quantified { function, is_all, left, array: Box::new(self.expr(array)?) })
     }
@@ -343,13 +348,23 @@ impl<'a> Compiler<'a> {
         self.nodes += nodes;
         if self.nodes > PROGRAM_NODES_MAX { Err(crate::syntax::too_complex()) } else { Ok(()) }
     }
-}
 
-fn function(routine: RoutineRef, types: &[Type], result: Type) -> Result<Function> {
-    Function::new(routine.0, types, result).ok_or_else(|| {
-        let types = Vec::from_iter(types.iter().map(Type::to_string)).join(", ");
-        unfit(&format!("calling {}({types})", routine.name))
-    })
+    fn function(&self, mut routine: RoutineRef, types: &[Type], result: Type) -> Result<Function> {
+        let mut given = types;
+        // Programs cannot contain enums, whose values are equal if their labels are.
+        if matches!(routine.name, "=" | "<>") && types.iter().all(|ty| ty.is_enum()) {
+            let is_on_text = |it: &RoutineRef| it.arguments == [Pattern::Exact(Type::TEXT); 2];
+            routine =
+                RoutineRef::named(routine.name).into_iter().find(is_on_text).unwrap_or(routine);
+            given = &[Type::TEXT; 2];
+        }
+        let is_allowed =
+            |it: &Function| self.allowed == Arguments::None || !it.is_for_definitions();
+        Function::new(routine.0, given, result).filter(is_allowed).ok_or_else(|| {
+            let types = Vec::from_iter(types.iter().map(Type::to_string)).join(", ");
+            unfit(&format!("calling {}({types})", routine.name))
+        })
+    }
 }
 
 fn not(operand: Program) -> Program {

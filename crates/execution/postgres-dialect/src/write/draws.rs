@@ -11,7 +11,8 @@ use crate::tree::{Body, CteId, Expr, Output, Query};
 /// A volatile query of `with`.
 #[derive(Debug)]
 pub struct Draw {
-    pub(crate) id: CteId,
+    /// The ID by which queries read the rows.
+    pub id: CteId,
     /// Returns the rows. It must be filled with those of the earlier draws.
     pub query: Arc<Analyzed>,
 }
@@ -21,9 +22,9 @@ pub struct Draw {
 pub struct Drawn(Vec<(CteId, Arc<[Vec<Value>]>)>);
 
 impl Drawn {
-    /// Records the result of a draw.
-    pub fn add(&mut self, draw: &Draw, rows: Vec<Vec<Value>>) {
-        self.0.push((draw.id, rows.into()));
+    /// Records the result of a draw or a stage.
+    pub fn add(&mut self, id: CteId, rows: Vec<Vec<Value>>) {
+        self.0.push((id, rows.into()));
     }
 
     /// Whether no draw has run.

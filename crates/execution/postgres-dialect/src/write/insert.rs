@@ -5,6 +5,7 @@ use std::sync::Arc;
 use breccia_postgres_values::{Result, Value, meter};
 
 use super::{Change, Compiled, Formula, Identities, Layout};
+use crate::effects::reserve;
 use crate::translate::folded;
 use crate::tree::{Body, Distinct, Expr, ExprKind, Query, Select};
 use crate::{Analyzed, Scope, evaluate};
@@ -110,6 +111,12 @@ impl Insert {
             }
         }
         Ok(())
+    }
+
+    /// Draws at once the values of sequences that some rows of the query will need.
+    pub fn reserve(&self, inputs: usize, parameters: &[Value], scope: &Scope<'_>) -> Result<()> {
+        reserve(self.layout.defaults(), inputs * self.rows.len(), &[], scope)?;
+        reserve(self.rows.iter().flatten().flatten(), inputs, parameters, scope)
     }
 
     /// Computes the proposed rows for some rows of the query. No constraint is checked yet.

@@ -34,6 +34,7 @@ impl GivenKey {
         let key = match operation {
             Operation::Insert(insert) => Self::inserted(insert),
             Operation::Modify(modify) => Self::extract(table, &mut modify.change.conditions()),
+            Operation::Merge(_) => None,
         };
         key.filter(|key| !key.values.iter().any(|value| value.contains(&may_vary)))
     }

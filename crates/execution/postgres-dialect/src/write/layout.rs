@@ -60,7 +60,7 @@ impl Layout {
     ) -> Result<Self> {
         let mut omitted = Vec::new();
         for (position, column) in schema.columns.iter().enumerate() {
-            let is_filled = column.default.is_some() || column.identity.is_some();
+            let is_filled = column.effective_default().is_some() || column.identity.is_some();
             if is_filled && !given.contains(&position) {
                 omitted.push(Omitted { column: position, default: default_of(column, scope)? });
             }
@@ -79,7 +79,8 @@ impl Layout {
         }
     }
 
-    pub(super) fn defaults(&self) -> impl Iterator<Item = &Expr> {
+    /// The defaults that each row evaluates.
+    pub fn defaults(&self) -> impl Iterator<Item = &Expr> {
         self.omitted.iter().filter_map(|it| it.default.as_ref())
     }
 
@@ -130,8 +131,19 @@ impl Layout {
         })
     }
 
-    /// Checks a row against the constraints, and encodes it.
-    pub fn finish(&self, row: &[Value]) -> Result<NewRow> {
+    /// Computes the generated columns of a row, none of which reads another.
+    pub fn generate(&self, row: &mut [Value]) -> Result<()> {
+        let columns = self.schema.columns.iter().enumerate();
+        for (position, column) in columns.filter(|(_, it)| it.generation.is_some()) {
+            let value = column.generate(&mut self.schema.reader(row), &mut 0);
+            self.set(row, position, value.map_err(|it| it.with_table(&self.table))?.into())?;
+        }
+        Ok(())
+    }
+
+    /// Computes the generated columns of a row, checks it against the constraints, and encodes it.
+    pub fn finish(&self, row: &mut [Value]) -> Result<NewRow> {
+        self.generate(row)?;
         let (stored_key, values) =
             row.split_last().ok_or_else(|| Error::internal("a row is empty"))?;
         let key = match (&self.schema.key, stored_key) {
@@ -158,6 +170,11 @@ impl Identities {
     /// Provides the numbers for the column at this position, in the order of their use.
     pub fn add(&mut self, column: usize, numbers: Vec<i64>) {
         self.0.push(Drawn { column, numbers: numbers.into_iter() });
+    }
+
+    /// The position of each column, and the last number that has not been used yet.
+    pub fn last_numbers(&self) -> impl Iterator<Item = (usize, i64)> + '_ {
+        self.0.iter().filter_map(|it| Some((it.column, *it.numbers.as_slice().last()?)))
     }
 
     pub(super) fn take(&mut self, column: usize) -> Result<Value> {

@@ -68,7 +68,7 @@ pub struct PassInput {
 }
 
 impl Pass {
-    /// Binds a statement that does not [need a transaction](super::Write::needs_transaction).
+    /// Binds a statement that does not [need a transaction](super::TableWrite::needs_transaction).
     pub fn new(
         modify: &Modify,
         table: &UserTable,

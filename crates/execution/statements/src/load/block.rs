@@ -1,20 +1,23 @@
 //! Loads that are a transaction or part of one.
 
 use breccia_node::typed::CopyPurpose;
-use breccia_postgres_dialect::write::Isolation;
+use breccia_postgres_dialect::write::{Isolation, Outcome, Written, outdated};
 use breccia_postgres_values::Result;
 use breccia_shard::typed::RowCodec;
 use breccia_types::RequestError;
 use breccia_types::edit::{Edited, Report};
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 
+use futures::stream::BoxStream;
+
 use super::rounds::{ROUND_BYTES, ROUND_ROWS};
 use super::source::{LoadRow, Round, Source};
-use super::{Destination, staged_result};
+use super::{Batch, Destination, staged_result};
 use crate::errors::definite;
 use crate::progress::Notices;
 use crate::transaction::{STORE_SIZE, Size};
-use crate::{Request, Transaction};
+use crate::write::Concluded;
+use crate::{Request, Statements, Transaction};
 
 impl Destination {
     pub(super) async fn load_in(
@@ -49,7 +52,7 @@ impl Destination {
             return if is_untouched && self.is_empty().await? {
                 self.load_copy(transaction, first, source, request).await
             } else {
-                self.spill(transaction, first, source, request).await
+                self.spill(transaction, first, source, None, request).await
             };
         }
         let own = Self { is_fresh: transaction.is_unused(self.table.id), ..self.clone() };
@@ -79,7 +82,7 @@ impl Destination {
     ) -> Result<u64> {
         let own = Transaction::new(&self.node, Isolation::ReadCommitted, request.account);
         let loading = async {
-            let count = self.spill(&own, first, source, request).await?;
+            let count = self.spill(&own, first, source, None, request).await?;
             let earlier = own.commit_alone(count, request).await?;
             Ok(earlier.and_then(|it| it.summarized_count()).unwrap_or(count))
         };
@@ -88,12 +91,37 @@ impl Destination {
         result
     }
 
-    /// Adds any number of rows to a transaction.
+    /// Adds any number of rows to a table that belongs to a foreign key, which only a transaction
+    /// can check.
+    pub(crate) async fn load_linked(
+        &self,
+        statements: &Statements,
+        batches: BoxStream<'_, Result<Batch>>,
+        request: Request<'_>,
+    ) -> Result<u64> {
+        let transaction = statements.transaction_for(request);
+        let loading = async {
+            transaction.install_draft(self.table.id).await?;
+            let mut source = Source::new(self.clone(), batches, request);
+            let first = source.round(ROUND_ROWS, ROUND_BYTES).await?;
+            let count = self.spill(&transaction, first, source, Some(statements), request).await?;
+            statements.settle(&transaction, request).await?;
+            Ok(Outcome::Done(Written { count, rows: Vec::new() }))
+        };
+        match statements.conclude(&transaction, loading.await, request).await? {
+            Concluded::Own(Outcome::Done(written)) => Ok(written.count),
+            Concluded::Own(Outcome::Outdated) => Err(outdated()),
+            Concluded::Earlier(edited) => Ok(edited.summarized_count().unwrap_or_default()),
+        }
+    }
+
+    /// Adds any number of rows to a transaction. `checker` is needed if there are foreign keys.
     async fn spill(
         &self,
         transaction: &Transaction,
         mut round: Round,
         mut source: Source<'_>,
+        checker: Option<&Statements>,
         request: Request<'_>,
     ) -> Result<u64> {
         let mut count = 0;
@@ -104,6 +132,9 @@ impl Destination {
                 self.apply(transaction, rows, request)
                     .await?
                     .map_err(|it| self.failure(it, rows))?;
+                if let Some(statements) = checker {
+                    statements.relieve(transaction, request).await?;
+                }
                 count += rows.len() as u64;
                 notices.report(request, count, "loaded");
             }

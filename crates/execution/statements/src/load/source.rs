@@ -10,6 +10,7 @@ use futures::stream::{BoxStream, TryStreamExt};
 
 use super::{Batch, Destination, InputRow, at_line};
 use crate::request::grow;
+use crate::rows::note_drawn;
 use crate::{Identities, NewRow, Request, RowBuilder};
 
 /// A worker pauses after this much output, because defaults can make rows longer than their input.
@@ -49,6 +50,8 @@ struct Encoder {
     columns: Vec<usize>,
     builder: RowBuilder,
     identities: Identities,
+    /// The number of rows for whose defaults no values of sequences have been drawn yet.
+    unreserved: usize,
     rows: std::vec::IntoIter<InputRow>,
 }
 
@@ -114,13 +117,17 @@ impl<'a> Source<'a> {
             Some(previous) if previous.columns == columns => previous.builder,
             _ => {
                 let given = columns.clone();
+                let (name, schema) = (Arc::clone(&name), Arc::clone(&schema));
                 self.request
                     .compute(move |scope, _| RowBuilder::new(&name, schema, &given, scope))
                     .await?
             }
         };
         let identities = builder.identities(&node, &table, rows.len()).await?;
-        self.current = Some(Encoder { columns, builder, identities, rows: rows.into_iter() });
+        note_drawn(self.request, &name, &schema, &identities);
+        let unreserved = rows.len();
+        self.current =
+            Some(Encoder { columns, builder, identities, unreserved, rows: rows.into_iter() });
         Ok(())
     }
 }
@@ -149,6 +156,7 @@ impl Round {
 impl Encoder {
     fn step(&mut self, table: &str, uniques: usize, scope: &Scope<'_>) -> Result<Vec<LoadRow>> {
         let mut encoded = Vec::with_capacity(self.rows.len());
+        self.builder.reserve(std::mem::take(&mut self.unreserved), scope)?;
         let mut bytes = 0;
         while bytes < STEP_BYTES
             && let Some(InputRow { line, values, expiry }) = self.rows.next()

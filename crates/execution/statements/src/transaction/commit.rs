@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use breccia_node::route::slot_of;
 use breccia_node::typed::Verdict;
-use breccia_node::{Spilled, StatementId, TableStep, TransactionSnapshot};
+use breccia_node::{Releasing, Spilled, StatementId, TableStep, TransactionSnapshot};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_resources::memory::REQUEST_COPIES;
 use breccia_shard::kv::condition::tag_of;
@@ -17,7 +17,7 @@ use breccia_types::lock::RowMode;
 use breccia_types::transaction::Step;
 use breccia_types::{RequestError, RequestId, Table, TableId};
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use std::collections::HashMap;
 use tokio::time::timeout;
 
@@ -53,6 +53,11 @@ impl Statements {
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(request.context().scope(async move {
+            if let Err(error) = self.check_deferred(transaction, None, request).await {
+                transaction.release_all();
+                join_all(transaction.take_releases().into_iter().map(Releasing::done)).await;
+                return Err(error);
+            }
             if transaction.has_defined() {
                 return Box::pin(self.commit_definitions(transaction, request)).await;
             }
@@ -181,15 +186,22 @@ impl Transaction {
         for (id, key, mode) in rows {
             let Some(table) = buffer.locked_tables.get(&id) else { continue };
             let is_replaced = discarded.contains(&id);
-            // The validation would reject an update that this mode allows.
-            let is_shared = mode == RowMode::KeyShare && self.has_snapshot();
-            if buffer.overlay.get(id, &key).is_none() && !is_replaced && !is_shared {
-                let action = actions.entry(id).or_insert_with(|| {
-                    let revision = self.schema_of(id).map(|it| it.revision);
-                    Arc::new(Action { revision, ..Action::default() })
-                });
-                steps.push(step_of(table, placeholder(table, key, action)));
+            if buffer.overlay.get(id, &key).is_some() || is_replaced {
+                continue;
             }
+            let is_referenced = mode == RowMode::KeyShare && buffer.trusted.contains(&id);
+            // The validation would reject an update that this mode allows.
+            if mode == RowMode::KeyShare && self.has_snapshot() && !is_referenced {
+                continue;
+            }
+            let action = actions.entry(id).or_insert_with(|| {
+                let revision = self.schema_of(id).map(|it| it.revision);
+                Arc::new(Action { revision, ..Action::default() })
+            });
+            // Unlike a plain placeholder, this one does not exclude the commits of other children.
+            let is_shared = is_referenced && !buffer.spilled.contains_key(&id);
+            let guard = if is_shared { Guard::Exists } else { Guard::None };
+            steps.push(step_of(table, Edit { guard, ..placeholder(table, key, action) }));
         }
         steps
     }
@@ -232,9 +244,11 @@ impl Transaction {
     async fn send(&self, steps: Vec<TableStep>, commit: Commit<'_>) -> Result<Edited> {
         let Commit { spilled, snapshot, id, releases, verdict } = commit;
         let writes = !self.written_tables().is_empty() || id.is_some() || verdict.is_some();
+        let trusted = self.trusted();
         let transactions = self
             .node
             .transactions()
+            .trusting(&trusted)
             .holding(&self.locks, releases)
             .including(&spilled)
             .deciding(verdict);

@@ -13,6 +13,7 @@ use breccia_types::access::Keys;
 use breccia_types::edit::{Edit, IfAbsent, IfPresent};
 use breccia_types::kv::Row;
 use breccia_types::lock::{RowMode, TableMode};
+use breccia_types::sql_name::SqlName;
 use breccia_types::{RequestError, Right, Table, TableId, TableKind};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -91,7 +92,10 @@ impl Statements {
         let locking = transaction.locks.lock_table(table.to_ref(), mode, options, waits);
         match request.interruptible(locking.map(Ok::<_, Error>)).await? {
             Ok(true) if !waits => {
-                let message = format!("could not obtain lock on relation \"{}\"", table.name);
+                let message = format!(
+                    "could not obtain lock on relation \"{}\"",
+                    SqlName::of(&table.name).name
+                );
                 Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message))
             }
             Err(LockError::Request(RequestError::TableDropped { .. })) => Ok(true),
@@ -363,7 +367,7 @@ impl Transaction {
         Err(RequestError::GuardFailed { index: 0 })
     }
 
-    async fn lock_rows(
+    pub(super) async fn lock_rows(
         &self,
         table: &Arc<Table>,
         rows: &[(Bytes, RowMode)],
@@ -385,7 +389,7 @@ pub(crate) fn mode_of(edit: &Edit) -> RowMode {
     }
 }
 
-fn failed_selection(error: RequestError) -> Error {
+pub(super) fn failed_selection(error: RequestError) -> Error {
     match error {
         RequestError::TransactionTooLarge { .. } => outgrown(),
         RequestError::TableDropped { .. } => conflict("a concurrent change to a table"),

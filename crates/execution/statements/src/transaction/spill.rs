@@ -148,9 +148,11 @@ impl Transaction {
             buffer.spilled.insert(table, SpilledTable { table: Arc::clone(&log.table), revision });
         }
         self.reserve_copies(rounds.iter().flat_map(|round| &round.steps)).await?;
+        let trusted = self.trusted();
         for round in rounds {
             self.node
                 .transactions()
+                .trusting(&trusted)
                 .spill(&self.locks, round)
                 .await
                 .map_err(|it| self.failed_spill(it))?;

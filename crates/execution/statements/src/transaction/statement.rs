@@ -37,6 +37,18 @@ impl Transaction {
         codec: Option<RowCodec>,
         request: Request<'_>,
     ) -> Result<Vec<Changed>> {
+        self.node.transactions().admit(table, &edits).await.map_err(failed_read)?;
+        self.apply_admitted(table, edits, codec, request).await
+    }
+
+    /// Like [`Transaction::apply`], for edits that need no permission.
+    pub(crate) async fn apply_admitted(
+        &self,
+        table: &Arc<Table>,
+        edits: Vec<Edit>,
+        codec: Option<RowCodec>,
+        request: Request<'_>,
+    ) -> Result<Vec<Changed>> {
         let revision = codec.as_ref().map(|codec| codec.schema().revision);
         if edits.iter().any(|edit| edit.action.revision != revision) {
             return Err(RequestError::SchemaChanged { id: table.id });
@@ -44,9 +56,8 @@ impl Transaction {
         self.follow_rewrites();
         self.check_revision(table, revision)?;
         self.take_snapshot().await.map_err(rejection)?;
-        self.node.transactions().admit(table, &edits).await.map_err(failed_read)?;
         let mark = self.mark();
-        let mut trial = Trial::new(codec, request.lock_options(self.tick()));
+        let mut trial = Trial::new(table.id, codec, request.lock_options(self.tick()));
         let is_upsert = |edit: &Edit| {
             mode_of(edit) == RowMode::Upsert && edit.action.if_present == IfPresent::Update
         };
@@ -54,6 +65,8 @@ impl Transaction {
         let result = self.try_edits(table, edits, &mut trial).await;
         if result.is_err() {
             self.undo_edits(mark);
+        } else if let Some(watch) = trial.watch.take() {
+            self.buffer.lock().suspects.add(watch.suspects);
         }
         let releasing = {
             let buffer = self.buffer.lock();
@@ -212,6 +225,26 @@ impl Transaction {
             }
         }
         Ok(rows)
+    }
+
+    /// Returns the key of the row that has each unique value now, regardless of the snapshot and of
+    /// the user's permissions.
+    pub(crate) async fn latest_holders(
+        &self,
+        table: &Arc<Table>,
+        values: &[UniqueValue],
+    ) -> Result<Vec<Option<Bytes>>> {
+        let node = self.node.asked_by(Identity::Internal);
+        let transactions = node.transactions().holding(&self.locks, false);
+        let stored = transactions.holders(table, values).await.map_err(failed_read)?;
+        let buffer = self.buffer.lock();
+        let log = buffer.logs.get(&table.id);
+        let holder = |(value, stored): (&UniqueValue, Option<Row>)| {
+            let buffered = log.and_then(|log| log.holders(*value).next());
+            let stored = stored.filter(|row| buffer.overlay.get(table.id, &row.key).is_none());
+            buffered.map(|entry| entry.edit.key.clone()).or(stored.map(|row| row.key))
+        };
+        Ok(values.iter().zip(stored).map(holder).collect())
     }
 
     async fn unbuffered_holders(

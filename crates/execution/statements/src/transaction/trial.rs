@@ -5,13 +5,14 @@ use breccia_reader::overlay::{BufferedRow, Overlay};
 use breccia_schema::UniqueValue;
 use breccia_shard::edits::{Editor, Effect, LastAction, check_returned, has_guarded_value};
 use breccia_shard::typed::RowCodec;
-use breccia_types::RequestError;
 use breccia_types::edit::{Changed, Edit, IfAbsent, Report};
 use breccia_types::kv::{Expiry, Row};
+use breccia_types::{RequestError, TableId};
 use bytes::Bytes;
 
 use super::Size;
 use super::log::{Entry, Log};
+use super::watch::Watch;
 
 /// What the commit adds for each unique value that a row gains, besides two copies of its key.
 const CLAIM_SIZE: Size = Size { steps: 2, bytes: 80 };
@@ -28,6 +29,7 @@ pub(super) struct Trial {
     pub(super) lost: Vec<UniqueValue>,
     /// The rows that were updated to other unique values.
     pub(super) rekeyed: Vec<Bytes>,
+    pub(super) watch: Option<Watch>,
     index: u32,
     last_action: LastAction,
     editor: Editor,
@@ -35,8 +37,9 @@ pub(super) struct Trial {
 }
 
 impl Trial {
-    pub(super) fn new(codec: Option<RowCodec>, options: LockOptions) -> Self {
+    pub(super) fn new(table: TableId, codec: Option<RowCodec>, options: LockOptions) -> Self {
         Self {
+            watch: codec.as_ref().and_then(|codec| Watch::new(table, codec, options.stamp)),
             codec,
             options,
             changed: Vec::new(),
@@ -81,6 +84,9 @@ impl Trial {
             Effect::Put(value) => Some(value),
             Effect::Delete => None,
         };
+        if let Some(watch) = &mut self.watch {
+            watch.note(&edit, old.as_ref(), value.as_ref())?;
+        }
         let row_bytes = old.iter().chain(&value).map(Bytes::len).max().unwrap_or_default();
         let bytes = edit.bytes().max(edit.key.len() + row_bytes);
         let mut total = log.size().plus(Size { steps: 1, bytes });

@@ -79,7 +79,7 @@ impl Execution<'_> {
     pub(super) fn arbiters(&self) -> &[u32] {
         match &self.write.operation {
             Operation::Insert(insert) => &insert.arbiters.uniques,
-            Operation::Modify(_) => &[],
+            Operation::Modify(_) | Operation::Merge(_) => &[],
         }
     }
 
@@ -172,6 +172,7 @@ impl Execution<'_> {
                     &mut assigned.iter().cloned(),
                 );
                 // A bad value fails again when the update is applied, which it may never be.
+                let outcome = outcome.and_then(|()| insert.layout.generate(&mut row));
                 let values =
                     outcome.and_then(|()| arbiter_values(&insert, &row)).unwrap_or_default();
                 candidate.update = Some(Update { assigned, values });

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use breccia_postgres_dialect::Analyzed;
-use breccia_postgres_dialect::write::Drawn;
 use breccia_postgres_values::Result;
 use futures::stream::{self, StreamExt, TryStreamExt};
 
@@ -16,7 +15,7 @@ impl<'a> Execution<'a> {
     /// Returns an execution whose queries all read the same rows from each volatile `with` query.
     pub(super) async fn with_draws(&self) -> Result<Box<Self>> {
         let table = Arc::clone(&self.table);
-        let mut execution = Box::new(Self { table, drawn: Drawn::default(), ..*self });
+        let mut execution = Box::new(Self { table, drawn: self.drawn.clone(), ..*self });
         let mut bytes = 0;
         for draw in &self.write.draws {
             let mut rows = Vec::new();
@@ -26,7 +25,7 @@ impl<'a> Execution<'a> {
                 check_result(bytes)?;
                 rows.extend(batch);
             }
-            execution.drawn.add(draw, rows);
+            execution.drawn.add(draw.id, rows);
         }
         Ok(execution)
     }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use breccia_node::TableStep;
-use breccia_postgres_dialect::write::{Operation, Write};
+use breccia_postgres_dialect::write::{Operation, TableWrite};
 use breccia_postgres_values::{Error, Result, Value};
 use breccia_resources::memory::{REQUEST_COPIES, Reservation};
 use breccia_shard::edits::Programs;
@@ -37,15 +37,16 @@ pub(super) struct EditList {
 }
 
 impl Prepared {
-    pub(super) fn of(write: &Write) -> Result<&Self> {
+    pub(super) fn of(write: &TableWrite) -> Result<&Self> {
         let cached = write.cache.get_or_init(|| Box::new(Self::new(write)));
         cached.downcast_ref().ok_or_else(|| Error::internal("a plan belongs to another executor"))
     }
 
-    fn new(write: &Write) -> Self {
+    fn new(write: &TableWrite) -> Self {
         let compiled = match &write.operation {
             Operation::Insert(insert) => insert.compiled(),
             Operation::Modify(modify) => modify.short_path.as_ref().map(|it| &it.compiled),
+            Operation::Merge(_) => None,
         };
         let programs = compiled
             .map(|it| Programs { filter: it.filter.clone(), assignments: it.assignments.clone() });
@@ -74,7 +75,7 @@ impl Execution<'_> {
 
 impl EditList {
     /// Adds edits, and fails as soon as they cannot fit one transaction.
-    pub(super) async fn add(&mut self, write: &Write, mut edits: Vec<Edit>) -> Result<()> {
+    pub(super) async fn add(&mut self, write: &TableWrite, mut edits: Vec<Edit>) -> Result<()> {
         let bytes: usize = edits.iter().map(Edit::bytes).sum();
         let count = edits.len();
         self.edit_bytes += bytes;

@@ -5,8 +5,10 @@ use std::time::Instant;
 
 use breccia_postgres_dialect::Analyzed;
 use breccia_postgres_dialect::explain::{Actual, Executor, Explanation, Node, Options, Target};
-use breccia_postgres_dialect::write::{Keys, Operation, Outcome, PassWork, Write, Written};
-use breccia_postgres_values::Result;
+use breccia_postgres_dialect::write::{
+    Keys, Operation, Outcome, PassWork, TableWrite, Write, WritePlan, Written,
+};
+use breccia_postgres_values::{Error, Result};
 use futures::future::BoxFuture;
 
 use super::{allows_short_path, is_non_atomic, pass};
@@ -15,6 +17,7 @@ use crate::{Request, Statements};
 const COMMAND: &str = "one command, which the key's shard evaluates";
 const TRANSACTION: &str = "one transaction, which the shards evaluate";
 const GUARDED: &str = "one transaction of guarded rows, which this node computes";
+const LINKED: &str = "one transaction, which also enforces foreign keys";
 const LOAD: &str = "a non-atomic load";
 const PROGRAM_PASS: &str = "a non-atomic pass, which the shards evaluate";
 const COMPUTED_PASS: &str = "a non-atomic pass of guarded rows, which the leaders compute";
@@ -31,11 +34,15 @@ impl Statements {
     /// As [`Statements::write`].
     pub fn explain<'a>(
         &'a self,
-        write: &'a Arc<Write>,
+        statement: &'a Arc<Write>,
         options: Options,
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<Outcome>> {
         Box::pin(async move {
+            let WritePlan::Single(write) = &statement.plan else {
+                return Err(Error::unsupported("EXPLAIN of this statement")
+                    .with_hint("Explain each write and each query of WITH by itself."));
+            };
             self.sql.check_available().await?;
             self.check_may_write(&write.table.name)?;
             let describing = self.explanation(write, options.analyzes, request);
@@ -43,7 +50,7 @@ impl Statements {
             let mut count = 0;
             if options.analyzes {
                 let began = Instant::now();
-                let Outcome::Done(written) = self.write(write, request).await? else {
+                let Outcome::Done(written) = self.write(statement, request).await? else {
                     return Ok(Outcome::Outdated);
                 };
                 count = written.count;
@@ -57,18 +64,20 @@ impl Statements {
     /// With `analyzes`, the write's query runs once more for its measurements, before the write.
     async fn explanation(
         &self,
-        write: &Write,
+        write: &TableWrite,
         analyzes: bool,
         request: Request<'_>,
     ) -> Result<Explanation> {
         let Strategy { description, query } = strategy(write, request).await?;
+        let description = if write.affects_links { LINKED } else { description };
         let mut plan = Node::new("ModifyTable", Vec::new());
         plan.operation = Some(match write.verb() {
             "INSERT" => "Insert",
             "UPDATE" => "Update",
+            "MERGE" => "Merge",
             _ => "Delete",
         });
-        plan.target = Some(Target::table(&write.table.name, None));
+        plan.target = Some(Target::table(&write.table.sql_name().name, None));
         plan.shards = (description == COMMAND).then_some(1);
         plan.add_text("Method", description.to_owned());
         let mut executor = Executor::Rows;
@@ -81,7 +90,7 @@ impl Statements {
     }
 }
 
-async fn strategy<'a>(write: &'a Write, request: Request<'_>) -> Result<Strategy<'a>> {
+async fn strategy<'a>(write: &'a TableWrite, request: Request<'_>) -> Result<Strategy<'a>> {
     let is_short = allows_short_path(write, request);
     Ok(match &write.operation {
         Operation::Insert(insert) => {
@@ -96,6 +105,7 @@ async fn strategy<'a>(write: &'a Write, request: Request<'_>) -> Result<Strategy
             };
             Strategy { description, query: insert.query.as_ref() }
         }
+        Operation::Merge(merge) => Strategy { description: GUARDED, query: Some(&merge.query) },
         Operation::Modify(modify) if is_non_atomic(write, request) => {
             let description = match pass::bind(write, modify, request).await?.work {
                 PassWork::Programs { .. } => PROGRAM_PASS,

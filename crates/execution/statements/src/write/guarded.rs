@@ -2,8 +2,12 @@
 
 use std::sync::Arc;
 
-use breccia_postgres_dialect::write::{Identities, NewRow, Write, row_width};
+use breccia_postgres_dialect::Scope;
+use breccia_postgres_dialect::write::{
+    Identities, Merge, NewRow, Operation, TableWrite, row_width,
+};
 use breccia_postgres_values::{Result, Value, meter};
+use breccia_schema::Schema;
 use breccia_types::RequestError;
 use breccia_types::edit::{Action, Edit, Guard, IfAbsent, IfPresent, Report};
 use breccia_types::kv::{Expiry, Row};
@@ -14,7 +18,7 @@ use super::Execution;
 use super::edits::EditList;
 use super::results::RowDecoder;
 use crate::errors::definite;
-use crate::rows::draw;
+use crate::rows::{draw, note_drawn};
 use crate::transaction::outgrown;
 
 /// A row that the statement inserts, updates or deletes.
@@ -36,6 +40,8 @@ pub(super) struct Guarded<'a> {
     /// The two halves of moving a row to another key.
     depart: Arc<Action>,
     arrive: Arc<Action>,
+    /// The inserts of a `merge`, which fail on a duplicate.
+    additions: Arc<Action>,
     pub(super) has_moved: bool,
 }
 
@@ -48,9 +54,38 @@ impl Match {
         Self { old: None, new: Some(new), values: Vec::new() }
     }
 
+    /// A row of the source of a `merge` that matches no row of the table.
+    pub(super) const fn unpaired(values: Vec<Value>) -> Self {
+        Self { old: None, new: None, values }
+    }
+
+    /// Like [`Match::complete`], for a `merge`, whose `values` are the whole row of its query.
+    fn complete_merge(
+        &mut self,
+        (write, merge): (&TableWrite, &Merge),
+        decoder: &mut RowDecoder,
+        identities: &mut Identities,
+        parameters: &[Value],
+        scope: &Scope<'_>,
+    ) -> Result<()> {
+        let found = std::mem::take(&mut self.values);
+        let old = self.old.as_ref().map(|old| decoder.row(&old.key, &old.value)).transpose()?;
+        self.new = merge.apply(&found, old.clone(), identities, parameters, scope)?;
+        meter::retain(self.new.as_ref().map_or(0, |new| new.value.len()))?;
+        if !write.is_reported() {
+            let new = self.new.as_ref().map(|new| decoder.row(&new.key, &new.value)).transpose()?;
+            for row in [new.clone().or_else(|| old.clone()), old, new] {
+                self.values
+                    .extend(row.unwrap_or_else(|| vec![Value::Null; row_width(&write.table)]));
+            }
+            self.values.extend(merge.returned(&found)?);
+        }
+        Ok(())
+    }
+
     fn complete(
         &mut self,
-        write: &Write,
+        write: &TableWrite,
         decoder: &mut RowDecoder,
         identities: &mut Identities,
     ) -> Result<()> {
@@ -60,7 +95,7 @@ impl Match {
             let mut row = decoder.row(&old.key, &old.value)?;
             let assigned = change.assign(layout, &mut row, &mut values, identities);
             assigned.map_err(|error| layout.in_row(error, &old.key))?;
-            meter::retain(self.new.insert(layout.finish(&row)?).value.len())?;
+            meter::retain(self.new.insert(layout.finish(&mut row)?).value.len())?;
         }
         if write.is_reported() {
             return Ok(());
@@ -96,6 +131,7 @@ impl<'a> Guarded<'a> {
             update: Arc::new(execution.action(IfAbsent::Skip, IfPresent::Replace)),
             depart: Arc::new(Action { report: Report::Nothing, ..delete.clone() }),
             arrive: Arc::new(execution.action(IfAbsent::Insert, IfPresent::Fail)),
+            additions: Arc::new(execution.action(IfAbsent::Insert, IfPresent::Fail)),
             delete: Arc::new(delete),
             has_moved: false,
         })
@@ -133,6 +169,9 @@ impl<'a> Guarded<'a> {
                 }
                 edits.extend([Edit { guard, ..edit(old.key, &self.depart) }, arrival]);
             }
+            (None, Some(new)) if matches!(self.execution.write.operation, Operation::Merge(_)) => {
+                edits.push(Edit { row: new.value, ..edit(new.key, &self.additions) });
+            }
             (old, Some(new)) => {
                 let action = if old.is_some() { &self.update } else { &self.insert };
                 edits.push(Edit { guard, row: new.value, ..edit(new.key, action) });
@@ -143,10 +182,13 @@ impl<'a> Guarded<'a> {
         }
     }
 
-    /// Moved rows arrive last, so that one can take the key that another has left.
+    /// Moved rows arrive after the other changes, and the new rows of a `merge` last, so that each
+    /// can take a key that another row has left.
     pub(super) fn finish(mut self) -> EditList {
-        if self.has_moved {
-            self.list.edits.sort_by_key(|edit| edit.action.if_present == IfPresent::Fail);
+        if self.has_moved || matches!(self.execution.write.operation, Operation::Merge(_)) {
+            self.list.edits.sort_by_key(|Edit { action, .. }| {
+                (action.if_present == IfPresent::Fail, Arc::ptr_eq(action, &self.additions))
+            });
         }
         self.list
     }
@@ -156,20 +198,43 @@ impl Execution<'_> {
     /// Computes the new rows of updates, and the inputs of `returning`.
     async fn complete(&self, mut matches: Vec<Match>) -> Result<Vec<Match>> {
         let mut identities = Identities::default();
-        if let (Some(change), Some(schema)) = (self.write.change(), &self.write.table.schema) {
-            let updates = matches.iter().filter(|found| found.old.is_some()).count();
-            let needed = |column| if change.identities.contains(&column) { updates } else { 0 };
-            identities = draw(&self.statements.node, &self.table, schema, &needed).await?;
+        if let Some(schema) = &self.write.table.schema {
+            let needed = |column| match (&self.write.operation, self.write.change()) {
+                (Operation::Merge(merge), _) => {
+                    matches.iter().map(|it| merge.identities_needed(&it.values, column)).sum()
+                }
+                (_, Some(change)) if change.identities.contains(&column) => {
+                    matches.iter().filter(|found| found.old.is_some()).count()
+                }
+                _ => 0,
+            };
+            identities = self.draw(schema, &needed).await?;
         }
         let write = Arc::clone(self.write);
         let mut decoder = self.decoder();
-        self.compute(move |_, _| {
+        self.compute(move |parameters, scope| {
             for found in &mut matches {
-                found.complete(&write, &mut decoder, &mut identities)?;
+                if let Operation::Merge(merge) = &write.operation {
+                    let plan = (&*write, &**merge);
+                    found.complete_merge(plan, &mut decoder, &mut identities, parameters, scope)?;
+                } else {
+                    found.complete(&write, &mut decoder, &mut identities)?;
+                }
             }
             Ok(matches)
         })
         .await
+    }
+
+    /// Draws as many numbers as `needed` returns for the position of each identity column.
+    pub(super) async fn draw(
+        &self,
+        schema: &Schema,
+        needed: &(dyn Fn(usize) -> usize + Sync),
+    ) -> Result<Identities> {
+        let identities = draw(&self.statements.node, &self.table, schema, needed).await?;
+        note_drawn(self.request, &self.write.table.name, schema, &identities);
+        Ok(identities)
     }
 
     pub(super) async fn stored_rows(&self, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {

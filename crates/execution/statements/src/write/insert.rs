@@ -23,7 +23,6 @@ use crate::errors::definite;
 use crate::load::Batches;
 use crate::queries::row_bytes;
 use crate::request::grow;
-use crate::rows::draw;
 use crate::transaction::outgrown;
 
 /// The number of keys that the general form reads at a time.
@@ -150,7 +149,7 @@ impl Execution<'_> {
 
     pub(super) async fn identities(&self, insert: &Insert, inputs: usize) -> Result<Identities> {
         let needed = |column| inputs * insert.identities_needed(column);
-        draw(&self.statements.node, &self.table, &insert.layout.schema, &needed).await
+        self.draw(&insert.layout.schema, &needed).await
     }
 
     async fn propose(
@@ -163,6 +162,7 @@ impl Execution<'_> {
         let mut identities = self.identities(insert, inputs.len()).await?;
         let insert = Arc::clone(insert);
         let proposing = self.bind(move |parameters, scope| {
+            insert.reserve(inputs.len(), parameters, scope)?;
             let mut rows = Vec::new();
             let mut bytes = 0;
             for input in inputs.chunks(1) {
@@ -269,7 +269,7 @@ impl Proposal {
         let mut edits = Vec::with_capacity(rows.len());
         let mut verdict = Verdict::Short;
         for mut row in rows {
-            let NewRow { key, value } = match insert.layout.finish(&row) {
+            let NewRow { key, value } = match insert.layout.finish(&mut row) {
                 Ok(new) => new,
                 Err(error) => return Self { edits, verdict: Verdict::Rejected(error) },
             };

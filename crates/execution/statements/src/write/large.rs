@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use super::guarded::Match;
 use super::insert::changed_twice;
+use super::merge::merged_twice;
 use super::{Execution, bytes_of, check_result};
 use crate::load::Batches;
 use crate::progress::Notices;
@@ -39,6 +40,8 @@ pub(super) struct Chunk {
     pub(super) earlier_rows: usize,
     /// The transaction's mark before the statement.
     mark: u64,
+    /// Whether other stages of the statement may have written the same rows.
+    is_shared: bool,
     /// The keys of the rows that others have changed since the query, unless those cannot exist.
     outdated: Option<Mutex<Vec<Bytes>>>,
 }
@@ -48,6 +51,9 @@ struct Run<'a> {
     execution: &'a Execution<'a>,
     transaction: &'a Arc<Transaction>,
     mark: u64,
+    is_shared: bool,
+    /// The stamp after which only the chunks have taken locks.
+    locks_since: u64,
     written: Written,
     /// The memory of the returned rows.
     memory: Reservation,
@@ -60,7 +66,7 @@ struct Run<'a> {
 }
 
 /// The reason why a large write has stopped.
-enum Stop {
+pub(super) enum Stop {
     Failed(Error),
     /// The statement must be analyzed again.
     Outdated,
@@ -102,7 +108,8 @@ impl Execution<'_> {
         Ok(Outcome::Done(written))
     }
 
-    async fn write_chunks(
+    /// If the executor has an overlay, the write is one stage of a statement.
+    pub(super) async fn write_chunks(
         &self,
         transaction: &Arc<Transaction>,
         mark: u64,
@@ -110,8 +117,9 @@ impl Execution<'_> {
         let request = Request { transaction: Some(transaction), id: None, ..self.request };
         self.lock_table(transaction).await?;
         request.take_snapshot().await?;
+        let is_shared = self.statements.overlay.is_some();
         let statements =
-            Statements { overlay: Some(transaction.overlay()), ..self.statements.clone() };
+            Statements { overlay: self.statements.overlay_of(request), ..self.statements.clone() };
         let table = Arc::clone(&self.table);
         let drawn = self.drawn.clone();
         let execution = Execution { statements: &statements, request, table, drawn, ..*self };
@@ -120,6 +128,8 @@ impl Execution<'_> {
             execution: &execution,
             transaction,
             mark,
+            is_shared,
+            locks_since: transaction.mark(),
             written: Written { count: 0, rows: Vec::new() },
             memory: request.account.reservation(),
             rows_done: 0,
@@ -144,6 +154,7 @@ impl Execution<'_> {
                 Some(query) => self.rows(query).await.map(Some),
                 None => Ok(None),
             },
+            Operation::Merge(merge) => self.rows(&merge.query).await.map(Some),
         }
     }
 
@@ -158,8 +169,10 @@ impl Execution<'_> {
             Operation::Insert(insert) => matches!(insert.conflict, Conflict::Update(_)),
             // Guarded rows are screened as matches.
             Operation::Modify(modify) => {
-                modify.repeats_keys && edits.iter().all(|edit| edit.guard == Guard::None)
+                (modify.repeats_keys || chunk.is_shared)
+                    && edits.iter().all(|edit| edit.guard == Guard::None)
             }
+            Operation::Merge(_) => false,
         };
         if !may_repeat {
             return Ok(edits);
@@ -185,15 +198,28 @@ impl Execution<'_> {
     ) -> Result<Vec<Match>> {
         let transaction =
             self.request.transaction.ok_or_else(|| Error::internal("no transaction"))?;
-        let mode = if self.write.layout().is_some() { RowMode::Write } else { RowMode::Delete };
+        let is_merge = matches!(self.write.operation, Operation::Merge(_));
+        let mode = if is_merge || self.write.layout().is_some() {
+            RowMode::Write
+        } else {
+            RowMode::Delete
+        };
         let old = matches.iter().filter_map(|found| found.old.as_ref());
         let rows = Vec::from_iter(old.map(|old| (old.key.clone(), mode)));
-        let locked = self.lock_chunk(transaction, &rows).await?;
+        let mut locked = self.lock_chunk(transaction, &rows).await?.into_iter();
         let mut screened = Vec::with_capacity(matches.len());
         let mut decoder = self.decoder();
-        for (found, locked) in matches.into_iter().zip(locked) {
-            let Some(old) = &found.old else { continue };
+        for found in matches {
+            let Some((old, locked)) =
+                found.old.as_ref().and_then(|old| Some((old, locked.next()?)))
+            else {
+                screened.push(found);
+                continue;
+            };
             if transaction.has_written_since(chunk.mark, self.table.id, &old.key, &locked) {
+                if is_merge {
+                    return Err(merged_twice());
+                }
                 continue;
             }
             // Above `read committed`, a changed row fails the statement.
@@ -239,6 +265,11 @@ impl Run<'_> {
                 }
                 bytes = 0;
                 self.write(std::mem::take(&mut rows), true).await?;
+                if self.transaction.has_many_suspects() {
+                    self.recheck().await?;
+                    self.execution.statements.relieve(self.transaction, request).await?;
+                    self.locks_since = self.transaction.mark();
+                }
                 if self.outdated.len() >= CHUNK_ROWS || self.outdated_bytes >= 4 * CHUNK_BYTES {
                     self.recheck().await?;
                 }
@@ -267,9 +298,9 @@ impl Run<'_> {
             }
         }
         self.write(rows, false).await?;
-        let Self { transaction, mark, .. } = *self;
+        let Self { transaction, locks_since, .. } = *self;
         let is_needless =
-            |of, key: &Bytes, stamp| of == table.id && stamp > mark && unseen.contains(key);
+            |of, key: &Bytes, stamp| of == table.id && stamp > locks_since && unseen.contains(key);
         transaction.locks.release_rows(is_needless).done().await;
         self.outdated.clear();
         self.outdated_bytes = 0;
@@ -284,7 +315,13 @@ impl Run<'_> {
         while let Some(rows) = pieces.pop() {
             self.transaction.make_room(request).await?;
             let outdated = may_be_outdated.then(Mutex::default);
-            let mut chunk = Chunk { rows, earlier_rows: self.rows_done, mark: self.mark, outdated };
+            let mut chunk = Chunk {
+                rows,
+                earlier_rows: self.rows_done,
+                mark: self.mark,
+                is_shared: self.is_shared,
+                outdated,
+            };
             match self.write_chunk(&chunk).await {
                 Ok(Outcome::Done(written)) => self.add(chunk.rows.len(), written).await?,
                 Ok(Outcome::Outdated) => return Err(Stop::Outdated),

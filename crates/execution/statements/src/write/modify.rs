@@ -119,7 +119,7 @@ impl Execution<'_> {
 
     /// A query shows no expiry, and converts monoid states and rows that await a rewrite. A row that
     /// has changed since the query keeps the value that was shown, so that its guard fails.
-    async fn substitute_stored(&self, matches: &mut [Match]) -> Result<()> {
+    pub(super) async fn substitute_stored(&self, matches: &mut [Match]) -> Result<()> {
         let shown = Vec::from_iter(matches.iter_mut().filter_map(|found| found.old.as_mut()));
         let keys = Vec::from_iter(shown.iter().map(|row| row.key.clone()));
         let stored = self.stored_rows(&keys).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use breccia_node::passes::{BulkEdit, PassEnd, PassId, PassRange, PassStatus, Started};
 use breccia_postgres_dialect::write::{
-    Insert, Modify, Operation, Outcome, Pass, PassWork, Write, Written,
+    Insert, Modify, Operation, Outcome, Pass, PassWork, TableWrite, Written,
 };
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_schema::Key;
@@ -35,6 +35,7 @@ impl Execution<'_> {
                 Started::Running(id) => self.statements.await_pass(id, self.request).await?,
                 Started::Outdated => return Ok(Outcome::Outdated),
             },
+            Operation::Merge(_) => return Err(Error::internal("MERGE needs a transaction")),
         };
         Ok(Outcome::Done(Written { count, rows: Vec::new() }))
     }
@@ -78,6 +79,7 @@ impl Execution<'_> {
         Box::pin(async move {
             let mut identities = self.identities(&insert, inputs.len()).await?;
             self.compute(move |parameters, scope| {
+                insert.reserve(inputs.len(), parameters, scope)?;
                 let mut rows = insert.propose(&inputs, &mut identities, parameters, scope)?;
                 for row in &mut rows {
                     row.truncate(width);
@@ -90,7 +92,7 @@ impl Execution<'_> {
 }
 
 pub(super) async fn bind(
-    write: &Write,
+    write: &TableWrite,
     modify: &Arc<Modify>,
     request: Request<'_>,
 ) -> Result<Pass> {

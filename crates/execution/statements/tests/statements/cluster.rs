@@ -178,7 +178,7 @@ impl Client {
             return self.select(sql, &host).await.map(Some);
         }
         if !WriteSyntax::is_write(&tokens) {
-            let syntax = DdlSyntax::from_tokens(&tokens)?;
+            let syntax = DdlSyntax::parse(sql)?;
             let defined = self.statements.define(&syntax, &[], request).await?;
             return Ok(if let Defined::Done { tag, .. } = defined {
                 Some(vec![tag])
@@ -236,7 +236,9 @@ impl Client {
     }
 
     pub(crate) async fn host(&self) -> TestHost {
-        let tables = self.node.tables().await.unwrap();
+        self.node.tables().await.unwrap();
+        // Unlike that list, this one has the objects that are not tables.
+        let tables = self.node.catalog().known_tables();
         let tables = tables.iter().map(|table| Arc::new(user_table(&self.node, table)));
         let mut catalog =
             Arc::new(Catalog::new(tables.collect()).with_unlisted(unlisted(&self.node)));

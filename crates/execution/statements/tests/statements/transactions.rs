@@ -28,7 +28,7 @@ impl Session {
     async fn answer(&mut self, sql: &str) -> String {
         let answer = match sql {
             "savepoint" => {
-                self.savepoint = self.client.transaction.as_ref().map(|it| it.mark());
+                self.savepoint = self.client.transaction.as_ref().map(|it| it.savepoint());
                 "SAVEPOINT".to_owned()
             }
             "rollback" | "rollback to" => "ROLLBACK".to_owned(),
@@ -64,7 +64,7 @@ async fn play(schedules: &str) {
     }
 }
 
-async fn play_at(client: &Client, schedule: &str, isolation: Isolation) {
+pub(crate) async fn play_at(client: &Client, schedule: &str, isolation: Isolation) {
     let mut sessions = BTreeMap::new();
     for line in schedule.lines().skip(1) {
         let (name, rest) = line.split_once(' ').unwrap();

@@ -105,10 +105,17 @@ async fn prepared_writes_by_key_are_light_and_others_use_indexes() {
         "delete from t where id = $1 and n < $2",
     ] {
         let write = host.analyze(sql).unwrap();
-        assert!(write.is_by_key() && write.is_light, "{sql}");
+        assert!(write.last_write().is_some_and(|it| it.is_by_key() && it.is_light), "{sql}");
         assert_eq!(write.parameters, [Type::INT4; 2]);
     }
-    assert!(!host.analyze("update t set s = repeat('x', $1) where id = 1").unwrap().is_light);
+    assert!(
+        !host
+            .analyze("update t set s = repeat('x', $1) where id = 1")
+            .unwrap()
+            .last_write()
+            .unwrap()
+            .is_light
+    );
     for [sql, expected] in [
         ["update t set n = n + 1 where id = 1", "one command"],
         ["update t set s = upper(s) where id = 1", "guarded rows"],

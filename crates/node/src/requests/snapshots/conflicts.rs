@@ -112,6 +112,9 @@ impl Pin {
             }
         }
         drop(locks);
+        for row in &validation.referenced {
+            locked.remove(row);
+        }
         let written = self.mark.as_ref()?.writes()?;
         Some(Evidence { locked, prepared, written, own_spills, other_spills })
     }

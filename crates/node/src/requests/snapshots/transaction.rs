@@ -9,11 +9,12 @@ use breccia_lookup::{Refusal, Reply, Request};
 use breccia_ring::slot_of;
 use breccia_router::{Consistency, without_margin};
 use breccia_shard::unique::{ENTRIES, EntryId};
-use breccia_types::edit::{Edited, UniqueValue};
+use breccia_types::edit::{Edited, Guard, UniqueValue};
 use breccia_types::kv::Row;
 use breccia_types::redis::Database;
 use breccia_types::reduce::{KeyRange, Scope};
 use breccia_types::table::RowKind;
+use breccia_types::transaction::Step;
 use breccia_types::{RequestError, Table, TableId};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -192,16 +193,19 @@ impl TransactionSnapshot {
         steps: Vec<TableStep>,
     ) -> Result<Edited, RequestError> {
         let mut reads = self.reads.as_ref().map(|it| it.lock().shards.clone()).unwrap_or_default();
+        let mut referenced = BTreeMap::<_, Vec<_>>::new();
         for TableStep { table, step } in &steps {
             let Some(key) = step.key() else { continue };
             let shard = self.snapshots.shard_of(slot_of(table.options.partition, key));
-            if let Some(own) = reads.get_mut(&shard) {
+            if matches!(step, Step::Edit(edit) if edit.guard == Guard::Exists) {
+                referenced.entry(shard).or_default().push((table.id, key.clone()));
+            } else if let Some(own) = reads.get_mut(&shard) {
                 own.keys.remove(&(table.id, key.clone()));
             }
         }
         reads.retain(|_, own| !own.is_empty());
         let snapshots = Arc::clone(&self.snapshots);
-        let validator = SnapshotValidator { snapshots, reads };
+        let validator = SnapshotValidator { snapshots, reads, referenced };
         transactions.edit_validated(steps, Arc::new(validator)).await
     }
 

@@ -9,7 +9,8 @@ use breccia_router::reduce::SNAPSHOT_LOST;
 use breccia_shard::transactions::{Attempt, Participant, Request};
 use breccia_transactions::Validator;
 use breccia_types::reduce::{Gaps, Scope};
-use breccia_types::{RequestError, ShardId, Slot, Timestamp};
+use breccia_types::{RequestError, ShardId, Slot, TableId, Timestamp};
+use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
 use tokio::time::Instant;
 
@@ -25,6 +26,8 @@ pub(super) struct SnapshotValidator {
     pub(super) snapshots: Arc<Snapshots>,
     /// The reads of rows that the transaction does not lock. No entry is empty.
     pub(super) reads: BTreeMap<ShardId, ShardReads>,
+    /// The parents of foreign keys that the transaction locks and does not write.
+    pub(super) referenced: BTreeMap<ShardId, Vec<(TableId, Bytes)>>,
 }
 
 impl Validator for SnapshotValidator {
@@ -65,7 +68,9 @@ impl SnapshotValidator {
             self.advance_log(shard).await.map_err(|error| definite(shard, error))?;
         }
         let scope = Scope { within: STEP_TIMEOUT, ..Scope::default() };
-        let request = SnapshotRequest::Validate(lease, Validation { attempt, until, reads });
+        let referenced = self.referenced.get(&shard).cloned().unwrap_or_default();
+        let validation = Validation { attempt, until, reads, referenced };
+        let request = SnapshotRequest::Validate(lease, validation);
         let node = &self.snapshots.node;
         let work = self.snapshots.work(&node.inner.redis, &request, &scope, &Arc::default());
         let reduced = self.snapshots.reduce_pinned(&[lease], &work, Gaps::Refuse).await;

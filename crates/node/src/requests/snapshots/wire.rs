@@ -74,6 +74,8 @@ pub(crate) struct Validation {
     /// The timestamp before which all commands count.
     pub(super) until: Timestamp,
     pub(super) reads: ShardReads,
+    /// The locked rows that only have to exist, and so may have changed since the snapshot.
+    pub(super) referenced: Vec<(TableId, Bytes)>,
 }
 
 /// The result of a [`Validation`].
@@ -214,6 +216,13 @@ impl Validation {
         });
         to.put_many(&self.reads.ranges, put_range);
         to.put_many(&self.reads.searches, |to, search| to.put_bytes(search));
+        // Without foreign keys, a node of the previous release can read the request.
+        if !self.referenced.is_empty() {
+            to.put_many(&self.referenced, |to, (table, key)| {
+                to.put_varint(table.get().into());
+                to.put_bytes(key);
+            });
+        }
     }
 
     fn take(from: &mut Reader) -> Result<Self, DecodeError> {
@@ -225,7 +234,11 @@ impl Validation {
             ranges: from.take_many(4, take_range)?,
             searches: from.take_many(1, Reader::take_bytes)?,
         };
-        Ok(Self { attempt, until, reads })
+        let mut referenced = Vec::new();
+        if from.remaining() > 0 {
+            referenced = from.take_many(2, |from| Ok((take_table(from)?, from.take_bytes()?)))?;
+        }
+        Ok(Self { attempt, until, reads, referenced })
     }
 }
 

@@ -263,7 +263,7 @@ async fn a_query_is_one_statement_that_changes_nothing() {
         ("drop table t", "25006", "read-only"),
         ("begin", "25006", "PostgreSQL port"),
         ("set timezone = utc", "25006", "PostgreSQL port"),
-        ("with d as (delete from t returning n) select * from d", "0A000", "DELETE"),
+        ("with d as (delete from t returning n) select * from d", "25006", "read-only"),
         ("select 1 into u", "0A000", "SELECT INTO"),
         ("select 1; select 2", "42601", "exactly one statement"),
         ("select 1; delete from t", "42601", "exactly one statement"),

@@ -1,7 +1,8 @@
-//! Workloads that test SQL writes and transactions, unique constraints, passes and schema changes.
+//! Workloads that test SQL writes and transactions, constraints, passes and schema changes.
 
 mod bulk;
 mod columns;
+mod families;
 mod histories;
 mod jobs;
 mod journal;
@@ -26,6 +27,7 @@ use tokio::task::JoinSet;
 
 use self::bulk::Bulk;
 use self::columns::Columns;
+use self::families::Families;
 use self::jobs::Jobs;
 use self::large::Large;
 use self::lists::{COMMITS_MIN, LEVELS, Level};
@@ -52,6 +54,7 @@ pub(crate) struct Statements {
     large: Arc<Large>,
     migrations: Arc<Migrations>,
     swaps: Arc<Swaps>,
+    families: Arc<Families>,
     running: JoinSet<()>,
 }
 
@@ -67,6 +70,7 @@ impl Statements {
         let large = Arc::new(Large::create(Arc::clone(&shared)).await?);
         let migrations = Arc::new(Migrations::create(Arc::clone(&shared)).await?);
         let swaps = Arc::new(Swaps::create(Arc::clone(&shared)).await?);
+        let families = Arc::new(Families::create(Arc::clone(&shared)).await?);
         let handles = unique::Handles::create(Arc::clone(&shared)).await?;
         for level in LEVELS {
             level.create_table(&shared).await?;
@@ -74,8 +78,18 @@ impl Statements {
         let mut seeds = StdRng::seed_from_u64(config.workload.seed ^ 50);
         let mut random = || StdRng::seed_from_u64(seeds.random());
         let running = JoinSet::new();
-        let mut started =
-            Self { shared, columns, bulk, transfers, jobs, large, migrations, swaps, running };
+        let mut started = Self {
+            shared,
+            columns,
+            bulk,
+            transfers,
+            jobs,
+            large,
+            migrations,
+            swaps,
+            families,
+            running,
+        };
         for (number, writer) in (0..).zip(WRITERS) {
             started.spawn(writer.run(number, Arc::clone(&started.columns), random()));
         }
@@ -103,6 +117,11 @@ impl Statements {
         started.spawn(Arc::clone(&started.swaps).run(random()));
         started.spawn(Arc::clone(&started.swaps).run_writes(random()));
         started.spawn(Arc::clone(&started.swaps).run_audits(random()));
+        started.spawn(Arc::clone(&started.families).run_parents(random()));
+        for _ in 0..families::WRITERS {
+            started.spawn(Arc::clone(&started.families).run_children(random()));
+        }
+        started.spawn(Arc::clone(&started.families).run_audits(random()));
         Ok(started)
     }
 
@@ -156,6 +175,7 @@ impl Statements {
         self.large.audit().await?;
         self.migrations.audit().await?;
         self.swaps.audit().await?;
+        self.families.audit().await?;
         self.bulk.audit_group().await
     }
 
@@ -192,6 +212,7 @@ fn recurring() -> impl Iterator<Item = Check> {
         .chain(large::RECURRING)
         .chain(migrations::RECURRING)
         .chain(swaps::RECURRING)
+        .chain(families::RECURRING)
         .chain(unique::RECURRING)
         .chain(LEVELS.into_iter().flat_map(Level::recurring))
 }
@@ -208,8 +229,10 @@ fn required() -> impl Iterator<Item = Check> {
         .chain(large::RECURRING)
         .chain(migrations::RECURRING)
         .chain(swaps::RECURRING)
+        .chain(families::RECURRING)
         .chain(transfers::OCCASIONAL)
         .chain(unique::RECURRING)
         .chain(unique::OCCASIONAL)
+        .chain(families::OCCASIONAL)
         .chain(LEVELS.into_iter().flat_map(|it| it.recurring().into_iter().chain(it.occasional())))
 }

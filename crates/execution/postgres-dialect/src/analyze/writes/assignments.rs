@@ -11,14 +11,14 @@ use crate::analyze::analyzer::{Analyzer, Clause, NODE_STEPS, Role, check_width};
 use crate::analyze::containers::{record, require_ordinary_bounds};
 use crate::analyze::namespace::Named;
 use crate::analyze::{fail, stored};
-use crate::syntax::writes::{self as syntax, Assigned, Cell};
+use crate::syntax::writes::{self as syntax, Assigned, Cell, Subscript};
 use crate::syntax::{ast, ddl, syntax_error};
 use crate::tree::{Body, ColumnId, Distinct, Expr, ExprKind, Subquery, SubqueryKind};
-use crate::write::{Assignment, Change};
+use crate::write::{Assignment, Change, Place};
 
 /// Returns a column's default with the column's type, or `None` for an identity.
 pub(crate) fn default_of(column: &Column, scope: &Scope<'_>) -> Result<Option<Expr>> {
-    let Some(default) = &column.default else {
+    let Some(default) = column.effective_default() else {
         return Ok(column.identity.is_none().then(|| Expr::constant(Value::Null, column.ty)));
     };
     if let DefaultKind::Constant(json) = &default.kind {
@@ -40,27 +40,35 @@ impl<'a> Analyzer<'a> {
         self.level.clause = Clause::Scalar("UPDATE");
         let mut change = Change::default();
         let mut assigned = Vec::new();
+        let mut in_parts = Vec::new();
         for syntax::Assignment { columns: names, source } in list {
             let first = assigned.len();
             for name in names {
                 let column = to.position(name)?;
-                if assigned.contains(&column) {
+                let is_part = !name.subscripts.is_empty();
+                if assigned.contains(&column) && !(is_part && in_parts.contains(&column)) {
                     let message = format!("column \"{}\" is assigned more than once", name.name);
                     return Err(syntax_error(message).at(name.position.0));
                 }
                 assigned.push(column);
+                in_parts.extend(is_part.then_some(column));
             }
             let columns = assigned.get(first..).unwrap_or_default();
             match source {
-                Assigned::Cells(cells) => self.assign_cells(to, columns, cells, &mut change)?,
+                Assigned::Cells(cells) => self.assign_cells(to, names, cells, &mut change)?,
+                Assigned::Query(_) if names.iter().any(|it| !it.subscripts.is_empty()) => {
+                    return Err(Error::unsupported("assigning a row of a subquery to subscripts"));
+                }
                 Assigned::Query(query) => {
                     let value = self.assigned_row(to, columns, query)?;
-                    change.assignments.push(Assignment { columns: columns.to_vec(), value });
+                    change.assignments.push(Assignment::whole(columns.to_vec(), value));
                 }
             }
         }
         let key = to.table.primary_key();
-        change.moves_rows = change.identities.iter().any(|column| key.contains(column));
+        let regenerated = to.table.schema.iter().flat_map(|schema| change.regenerated(schema));
+        let moves_rows = regenerated.chain(change.identities.clone()).any(|it| key.contains(&it));
+        change.moves_rows = moves_rows;
         for assignment in &mut change.assignments {
             if assignment.columns.iter().any(|column| key.contains(column)) {
                 match to.unchanged_key(assignment, excluded_has_key) {
@@ -75,23 +83,79 @@ impl<'a> Analyzer<'a> {
     fn assign_cells(
         &mut self,
         to: &Destination,
-        columns: &[usize],
+        names: &'a [syntax::ColumnName],
         cells: &'a [Cell],
         change: &mut Change,
     ) -> Result<()> {
         let cells = self.cells(cells)?;
-        check_count(columns.len(), cells.len())?;
-        for (&column, cell) in columns.iter().zip(cells) {
+        check_count(names.len(), cells.len())?;
+        for (name, cell) in names.iter().zip(cells) {
+            let column = to.position(name)?;
             let is_default = cell.is_none();
-            match self.cell_for(to, column, cell)? {
-                Some(value) => change.assignments.push(Assignment { columns: vec![column], value }),
-                None => change.identities.push(column),
+            if name.subscripts.is_empty() {
+                match self.cell_for(to, column, cell)? {
+                    Some(value) => change.assignments.push(Assignment::whole(vec![column], value)),
+                    None => change.identities.push(column),
+                }
+            } else {
+                let value = cell.ok_or_else(|| Error::unsupported("DEFAULT for a subscript"));
+                let part = value.and_then(|value| self.assign_part(to, column, name, value));
+                change.assignments.push(name.position.locate(part)?);
             }
             if !is_default {
                 to.check_not_generated(column)?;
             }
         }
         Ok(())
+    }
+
+    fn assign_part(
+        &mut self,
+        to: &Destination,
+        column: usize,
+        name: &'a syntax::ColumnName,
+        value: Expr,
+    ) -> Result<Assignment> {
+        let whole = to.columns.get(column).map_or(Type::UNKNOWN, |it| it.ty);
+        let mut nodes = Vec::new();
+        for subscript in &name.subscripts {
+            match subscript {
+                Subscript::Index(index) => nodes.push(index),
+                Subscript::Slice { .. } if whole == Type::JSONB => {
+                    return fail(
+                        SqlState::DATATYPE_MISMATCH,
+                        "jsonb subscript does not support slices",
+                    );
+                }
+                Subscript::Slice { lower, upper } => nodes.extend(lower.iter().chain(upper)),
+            }
+        }
+        let (place, ty) = match (name.subscripts.as_slice(), whole.element()) {
+            _ if whole == Type::JSONB => (Place::Path, whole),
+            (_, None) => {
+                return fail(SqlState::DATATYPE_MISMATCH, format!("cannot subscript type {whole}"));
+            }
+            ([Subscript::Index(_)], Some(element)) => (Place::Element, element),
+            ([Subscript::Slice { lower, upper }], _) => {
+                (Place::Slice { has_lower: lower.is_some(), has_upper: upper.is_some() }, whole)
+            }
+            _ => return Err(Error::unsupported("an array with several dimensions")),
+        };
+        let mut subscripts = Vec::new();
+        for node in nodes {
+            let index = self.expr(node)?;
+            let is_step = matches!(index.ty.category(), 'S' | 'X') || index.ty.is_integer();
+            subscripts.push(if place == Place::Path && is_step {
+                self.convert(index, Type::TEXT, Coercion::Explicit)?
+            } else if place == Place::Path {
+                let message = "a subscript of jsonb must be an integer or text";
+                return fail(SqlState::DATATYPE_MISMATCH, message);
+            } else {
+                self.assign(index, Type::INT4, "a subscript")?
+            });
+        }
+        let value = self.assign(value, ty, "the value for a subscript")?;
+        Ok(Assignment { columns: vec![column], value, place, subscripts })
     }
 
     /// Analyzes the subquery of `set (a, b) = (select …)`, which yields all values as one record.
@@ -153,7 +217,7 @@ impl<'a> Analyzer<'a> {
         match (cell, to.schema()?.columns.get(column)) {
             (Some(value), _) => self.value_for(to, column, value).map(Some),
             (None, Some(column)) => {
-                self.spend(NODE_STEPS + column.default.as_ref().map_or(0, |it| it.sql.len()))?;
+                self.spend(NODE_STEPS + column.effective_default().map_or(0, |it| it.sql.len()))?;
                 let mut default = default_of(column, &self.scope)?;
                 if let Some(expr) = &mut default {
                     self.adopt(expr, &mut HashMap::new())?;
@@ -195,7 +259,21 @@ impl Destination {
         Some(self.table.schema.as_ref()?.columns.get(column)?.identity.as_ref()?.kind)
     }
 
+    /// Fails for a column that has a generation expression.
+    pub(super) fn check_not_computed(&self, column: usize, is_insert: bool) -> Result<()> {
+        let found = self.table.typed_columns().get(column).filter(|it| it.generation.is_some());
+        let Some(Column { name, .. }) = found else { return Ok(()) };
+        let message = if is_insert {
+            format!("cannot insert a non-DEFAULT value into column \"{name}\"")
+        } else {
+            format!("column \"{name}\" can only be updated to DEFAULT")
+        };
+        Err(Error::new(SqlState::GENERATED_ALWAYS, message)
+            .with_detail(format!("Column \"{name}\" is a generated column.")))
+    }
+
     pub(super) fn check_not_generated(&self, column: usize) -> Result<()> {
+        self.check_not_computed(column, false)?;
         let (Some(IdentityKind::Always), Some(named)) =
             (self.identity(column), self.table.columns.get(column))
         else {
@@ -210,7 +288,7 @@ impl Destination {
     /// Returns the column itself for `id = id` and for `id = excluded.id`, which libraries generate.
     fn unchanged_key(
         &self,
-        Assignment { columns, value }: &Assignment,
+        Assignment { columns, value, .. }: &Assignment,
         excluded_has_key: bool,
     ) -> Option<Expr> {
         let [column] = *columns.as_slice() else { return None };

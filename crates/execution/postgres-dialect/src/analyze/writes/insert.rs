@@ -1,19 +1,20 @@
 //! `insert`: its columns, its rows and `on conflict`.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use breccia_postgres_values::{Result, SqlState, Type};
+use breccia_postgres_values::{Result, SqlState, Type, Value};
 use breccia_schema::IdentityKind;
 
+use super::merge::is_null;
 use super::{Clauses, Destination};
 use crate::Analyzed;
 use crate::analyze::analyzer::{Analyzer, Clause, check_width};
 use crate::analyze::fail;
+use crate::analyze::namespace::Named;
 use crate::syntax::ast::Item;
 use crate::syntax::syntax_error;
-use crate::syntax::writes::{self as syntax, Arbiter, Overriding, Rows};
-use crate::tree::{Body, ColumnId, Expr, ExprKind, Query, Select};
+use crate::syntax::writes::{self as syntax, Overriding, Rows};
+use crate::tree::{Body, ColumnId, Expr, ExprKind, Query, Select, When};
 use crate::write::{Arbiters, Compiled, Conflict, Insert, Layout, Operation, Upsert};
 
 /// The values for the given columns, as in [`Insert::rows`].
@@ -78,11 +79,39 @@ impl<'a> Analyzer<'a> {
             }
             None => Conflict::Fail,
         };
+        if let Some(range) = self.level.ranges.last_mut().filter(|_| !returning.is_empty()) {
+            range.columns.extend(xmax(to));
+        }
         let returning = self.returning(to, returning, false)?;
         let layout = Layout::new(&to.table.name, Arc::clone(to.schema()?), &columns, &self.scope)?;
         let insert = Insert { layout, query, untyped, rows, conflict, arbiters };
         let operation = Operation::Insert(Arc::new(insert));
         Ok(Clauses { operation, returning, needs_transaction })
+    }
+
+    /// Analyzes the `insert` of a `merge`, whose values read the columns of the source.
+    pub(super) fn merged_insert(
+        &mut self,
+        to: &Destination,
+        syntax: &'a syntax::Insert,
+    ) -> Result<Insert> {
+        let mut columns = listed_columns(to, syntax)?;
+        let Rows::Values(lists) = &syntax.rows else {
+            return Err(syntax_error("MERGE needs VALUES"));
+        };
+        self.level.clause = Clause::Scalar("VALUES");
+        let cells = self.cells(lists.first().map_or(&[], Vec::as_slice))?;
+        if syntax.columns.is_empty() {
+            columns.truncate(cells.len());
+        }
+        Ok(Insert {
+            rows: vec![self.inserted_row(to, syntax, &columns, cells)?],
+            layout: Layout::new(&to.table.name, Arc::clone(to.schema()?), &columns, &self.scope)?,
+            query: None,
+            untyped: Vec::new(),
+            conflict: Conflict::Fail,
+            arbiters: Arbiters::KEY,
+        })
     }
 
     /// Gives a query's literals and parameters the types of their columns.
@@ -115,6 +144,9 @@ impl<'a> Analyzer<'a> {
         }
         for (&column, cell) in columns.iter().zip(&mut cells) {
             let is_default = cell.is_none();
+            if !is_default {
+                to.check_not_computed(column, true)?;
+            }
             *cell = self.cell_for(to, column, cell.take())?;
             match (syntax.overriding, to.identity(column)) {
                 (Some(Overriding::User), Some(IdentityKind::Always | IdentityKind::ByDefault)) => {
@@ -145,43 +177,6 @@ impl<'a> Analyzer<'a> {
         let formula = self.formula(to, change.filter.clone(), change.values(), &inputs)?;
         let compiled = Compiled::for_upsert(&to.table, &change);
         Ok(Conflict::Update(Box::new(Upsert { change, formula, compiled })))
-    }
-
-    /// Finds the constraints that `on conflict` names. Of several on the same columns, one suffices
-    /// to find a conflicting row, but a concurrent insert can violate any.
-    fn arbiters(&mut self, to: &Destination, arbiter: &'a Arbiter) -> Result<Arbiters> {
-        let uniques = to.table.uniques().iter();
-        match arbiter {
-            Arbiter::Any => {
-                Ok(Arbiters { has_key: true, uniques: uniques.map(|it| it.id).collect() })
-            }
-            Arbiter::Constraint(name) => named_arbiter(to, name),
-            Arbiter::Columns { columns, predicate } => {
-                let clause = Clause::Scalar("ON CONFLICT");
-                let mut named = BTreeSet::new();
-                for node in columns {
-                    named.insert(match self.expr_in(clause, node)?.kind {
-                        ExprKind::Column(id) => Some(id.index()),
-                        _ => None,
-                    });
-                }
-                // An index of all rows satisfies any predicate.
-                self.condition_in(clause, predicate.as_ref())?;
-                let are_named = |positions: Vec<usize>| {
-                    named == BTreeSet::from_iter(positions.into_iter().map(Some))
-                };
-                if are_named(to.table.primary_key()) {
-                    return Ok(Arbiters::KEY);
-                }
-                let matching = uniques.filter(|it| are_named(to.table.unique_positions(it)));
-                let uniques = Vec::from_iter(matching.map(|it| it.id));
-                if !uniques.is_empty() {
-                    return Ok(Arbiters { has_key: false, uniques });
-                }
-                let message = "no primary key or unique constraint has the columns of ON CONFLICT";
-                fail(SqlState::INVALID_COLUMN_REFERENCE, message)
-            }
-        }
     }
 }
 
@@ -220,16 +215,14 @@ fn output(position: u32, ty: Type) -> Expr {
     Expr::new(ExprKind::Column(ColumnId(position)), ty)
 }
 
-fn named_arbiter(to: &Destination, name: &str) -> Result<Arbiters> {
-    let schema = to.schema()?;
-    let table = &to.table.name;
-    if !to.table.primary_key().is_empty() && name == to.table.primary_key_name() {
-        Ok(Arbiters::KEY)
-    } else if let Some(it) = schema.uniques.iter().find(|it| it.is_constraint && it.name == name) {
-        Ok(Arbiters { has_key: false, uniques: vec![it.id] })
-    } else if schema.checks.iter().any(|check| check.name == name) {
-        fail(SqlState::WRONG_OBJECT_TYPE, format!("constraint \"{name}\" is not unique"))
-    } else {
-        fail(SqlState::UNDEFINED_OBJECT, format!("table \"{table}\" has no constraint \"{name}\""))
-    }
+/// The system column by which clients tell whether an upsert has inserted a row: zero if it has.
+fn xmax(to: &Destination) -> Option<Named> {
+    let number = |number| Expr::constant(Value::Int(number), Type::INT8);
+    let condition = is_null(*to.row(&to.others).last()?);
+    let branches = vec![When { condition, result: number(0) }];
+    let value = Expr::new(ExprKind::Case { branches, otherwise: Box::new(number(1)) }, Type::INT8);
+    to.table
+        .position("xmax")
+        .is_none()
+        .then(|| Named { is_hidden: true, ..Named::new("xmax", value) })
 }
