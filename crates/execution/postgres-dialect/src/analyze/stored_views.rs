@@ -259,7 +259,10 @@ impl Text<'_> {
         let later = self.tokens.iter().skip_while(|token| token.bytes.start < reference.end);
         let mut later = later.skip_while(|token| token.symbol() == "as");
         let alias = later.next()?;
-        later.next().is_none_or(|it| it.symbol() != "(").then_some((&alias.text, alias.bytes.end))
+        later
+            .next()
+            .is_none_or(|it| it.symbol() != "(")
+            .then_some((alias.text.as_str(), alias.bytes.end))
     }
 
     fn is_visible(&self, reference: &Reference, name: &str) -> bool {
