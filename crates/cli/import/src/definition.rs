@@ -46,10 +46,18 @@ impl Creation {
             exports => to_create(server, name, existing, exports).await?,
         };
         let mut export = exports.into_iter().next();
-        let indexes = export.as_ref().map_or(listed, |export| export.indexes.clone());
+        let mut indexes = export.as_ref().map_or(listed, |export| export.indexes.clone());
+        let typed = export.as_ref().and_then(|export| export.typed.as_ref());
+        if typed.is_some() {
+            let uniques = names_in(typed, "/schema/uniques");
+            indexes.retain(|index| index.implied_by().is_none_or(|name| uniques.contains(&name)));
+        }
         if options.is_none() {
             definitions::report_missing(server, name, &indexes).await;
             return Ok(Self::default());
+        }
+        for key in names_in(typed, "/schema/foreign_keys") {
+            definitions::report_unlinked(name, key);
         }
         let typed = export.as_mut().and_then(|export| export.typed.as_mut());
         let unvalidated = typed.map_or(Ok(Vec::new()), take_unvalidated)?;
@@ -105,6 +113,12 @@ impl Creation {
         }
         Ok(staged)
     }
+}
+
+/// Returns the names in a list within the exported definition of a typed table.
+fn names_in<'a>(typed: Option<&'a Value>, list: &str) -> Vec<&'a str> {
+    let items = typed.and_then(|typed| typed.pointer(list)?.as_array());
+    items.into_iter().flatten().filter_map(|item| item.get("name")?.as_str()).collect()
 }
 
 /// Removes the checks that are `not valid` from the exported definition of a typed table.

@@ -41,8 +41,13 @@ fn no_restore_or_import_of_one_table_leaves_an_orphan_or_a_dangling_foreign_key(
     }
     assert!(attempt(&node, "delete from parent").contains("violates foreign key"));
 
-    run(&node, "backup restore app~child --as app~restored").ok();
-    node.run_with(&["import", "app~imported", "-"], export.as_bytes()).ok();
+    for outcome in [
+        run(&node, "backup restore app~child --as app~restored"),
+        node.run_with(&["import", "app~imported", "-"], export.as_bytes()),
+    ] {
+        let warns = outcome.err.contains("lacks the foreign key child_parent_fkey");
+        assert!(outcome.code == 0 && warns, "{outcome:?}");
+    }
     for table in ["app.restored", "app.imported"] {
         let insert = |row| attempt(&node, &format!("insert into {table} values {row}"));
         assert_eq!(insert("(3, 99, 0)"), "", "{table}");

@@ -15,9 +15,14 @@ pub struct IndexDefinition {
 }
 
 impl IndexDefinition {
+    /// The name of the constraint or the SQL index for which the node maintains this index.
+    pub fn implied_by(&self) -> Option<&str> {
+        self.name.strip_prefix(Index::IMPLIED_PREFIX)
+    }
+
     /// Warns if the index belongs to a unique constraint, and returns whether it does.
     fn report_constraint(&self, table: &str) -> bool {
-        let is_constraint = self.name.starts_with(Index::IMPLIED_PREFIX);
+        let is_constraint = self.implied_by().is_some();
         if is_constraint {
             eprintln!(
                 "warning: table {table} lacks the unique constraint on {} that the original had; \
@@ -71,7 +76,14 @@ pub async fn report_restored(server: &Server, table: &str, original: &str) {
         eprintln!("note: table {table} has the index {}", label(index));
     }
     for index in of(server, original).await.unwrap_or_default() {
-        if restored.iter().all(|it| it.columns != index.columns) {
+        if restored.iter().any(|it| it.columns == index.columns) {
+            continue;
+        }
+        if let Some(name) = index.name.strip_prefix(Index::IMPLIED_PREFIX) {
+            eprintln!(
+                "note: table {table} lacks {name}, which {original} has now; add it with SQL"
+            );
+        } else {
             eprintln!(
                 "note: table {table} lacks the index {} that {original} has now; to add it, use \
                  `breccia index create`",
@@ -79,6 +91,14 @@ pub async fn report_restored(server: &Server, table: &str, original: &str) {
             );
         }
     }
+}
+
+/// Warns that a table was copied without a foreign key of the original.
+pub fn report_unlinked(table: &str, foreign_key: &str) {
+    eprintln!(
+        "warning: table {table} lacks the foreign key {foreign_key} that the original had; add it \
+         with ALTER TABLE, which checks the rows"
+    );
 }
 
 /// Prints a note for each index of an export that the table lacks.

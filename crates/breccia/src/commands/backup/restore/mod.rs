@@ -147,6 +147,9 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
     let (copied, plan, backup) =
         restored.map_err(|error| Failure::new(exit_of(&error), format!("{error:#}; {advice}")))?;
     print_result(&copied, &plan, (&backup, at), server_args.json)?;
+    for key in copied.schema.iter().flat_map(|restored| &restored.schema.foreign_keys) {
+        definitions::report_unlinked(&plan.name, &key.name);
+    }
     definitions::report_restored(&server, &plan.name, &original).await;
     // Any row that was written after the backup may be meant for other columns.
     let extent = if at.is_some() { Extent::AllRows } else { Extent::Sample };
