@@ -46,7 +46,6 @@ fi
 
 unset "${!PG@}" # The caller's settings could direct the suite to another server.
 cd "$to/sqlalchemy-$version"
-printf '[sqla_testing]\nrequirement_cls = suite_features:Requirements\n' >test.cfg
 # With -s, the suite tests the installed package instead of its source.
 PYTHONPATH=$from PYTHONPYCACHEPREFIX=$to/bytecode "$to/python/bin/python" -s -m pytest test/dialect/test_suite.py \
   -p suite_report -p suite_features --dburi "$SUITE_URL" --disable-asyncio \

@@ -12,7 +12,7 @@ create sequence countdown as smallint increment -1;
 create table customers (
   id serial primary key,
   token uuid not null default uuid_generate_v4(),
-  name text not null collate "C" check (length(name) > 0),
+  name text not null check (length(name) > 0),
   email email unique,
   referrer integer references customers on delete set null,
   tags text[] not null default '{}',

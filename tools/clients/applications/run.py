@@ -24,6 +24,8 @@ from postgres_server import ENVIRONMENT, reference
 
 HERE = Path(__file__).resolve().parent
 STEP_SECONDS_MAX = 900
+# A dump names the versions. Breccia keeps neither storage hints nor the names of `not null`.
+NOT_COMPARED = re.compile(r"-- Dumped .*\n|\nWITH \(fillfactor=.*\)| CONSTRAINT \w+(?= NOT NULL)")
 
 
 @dataclass(frozen=True)
@@ -61,12 +63,12 @@ class Database:
         return replace(self, parameters=self.parameters | {"dbname": name})
 
     def dump(self, *options: str) -> str:
-        """Omits the versions, and sorts each table's rows, which have no defined order."""
+        """Sorts each table's rows, which have no defined order."""
         text = self.run("pg_dump", "--restrict-key=fixed", *options)
         return re.sub(
             r"(?ms)(?<=FROM stdin;\n).*?(?=^\\\.$)",
             lambda rows: "".join(sorted(rows[0].splitlines(keepends=True))),
-            re.sub(r"(?m)^-- Dumped .*\n", "", text),
+            NOT_COMPARED.sub("", text),
         )
 
 
@@ -98,26 +100,27 @@ def dbt(database: Database) -> Iterator[str]:
         database.run("dbt", "build")
         yield database.psql("--file=report_and_change.sql")
     database.run("dbt", "docs", "generate")
-    # The names of dbt's indexes depend on the time.
-    yield re.sub(r'"?[0-9a-f]{32}"?', "index", database.dump("--schema-only"))
+    # The names of dbt's indexes depend on the time, and Breccia does not reformat a view's query.
+    varying = r'"?[0-9a-f]{32}"?|(?<= AS\n)[^;]*'
+    yield re.sub(varying, "", database.dump("--schema-only"))
 
 
 def round_trip(database: Database, postgres: Database, script: Path) -> Iterator[str]:
     """Yields a dump after each way of moving the script's objects into `database` and out."""
-    source = postgres.new("application_source")
+    name = database.parameters["dbname"]
+    source = postgres.new(f"{name}_source")
     source.psql(f"--file={script}")
     source.run("pg_dump", "--file=in.sql")
     source.run("pg_dump", "--format=custom", "--file=in.dump")
-    name = database.parameters["dbname"]
     database.psql("--file=in.sql")
     yield database.dump()
     database.run("pg_restore", "--clean", f"--dbname={name}", "in.dump")
     yield database.dump()
-    copy = database.new("application_copy")
-    copy.run("pg_restore", "--jobs=3", "--dbname=application_copy", "in.dump")
+    copy = database.new(f"{name}_copy")
+    copy.run("pg_restore", "--jobs=3", f"--dbname={name}_copy", "in.dump")
     copy.run("pg_dump", "--jobs=3", "--format=directory", "--file=out")
-    target = postgres.new("application_source")
-    target.run("pg_restore", "--jobs=3", "--dbname=application_source", "out")
+    target = postgres.new(f"{name}_source")
+    target.run("pg_restore", "--jobs=3", f"--dbname={name}_source", "out")
     yield target.dump()
     database.run("pg_dump", "--clean", "--file=out.sql")
     target.psql("--file=out.sql")
@@ -146,7 +149,7 @@ def transcript(name: str, url: str, postgres_url: str) -> Iterator[str]:
             Database({key: str(value) for key, value in conninfo_to_dict(it).items()}, Path(folder))
             for it in (url, postgres_url)
         )
-        database = server.new("application")
+        database = server.new(f"application_{name if name.isalpha() else 'file'}")
         if name in APPLICATIONS:
             shutil.copytree(HERE / name, folder, dirs_exist_ok=True)
             steps = APPLICATIONS[name](database)

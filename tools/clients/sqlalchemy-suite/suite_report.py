@@ -23,8 +23,7 @@ def pytest_runtest_makereport(
         error = call.excinfo.exconly() if call.excinfo else report.longreprtext
         outcomes[test] = classify(test, error.splitlines()[0])
     elif report.skipped:
-        missing = re.search(r"Breccia has no [a-z ]+", report.longreprtext)
-        outcomes[test] = f"skipped: {missing[0] if missing else 'by the suite'}"
+        outcomes[test] = "skipped by the suite"
     elif report.when == "call":
         outcomes[test] = "passed"
     return report
