@@ -288,7 +288,7 @@ impl From<&User> for v1::User {
         });
         Self {
             name: user.name.clone(),
-            grants: user.grants.iter().cloned().map(v1::Grant::from).collect(),
+            grants: user.all_grants().cloned().map(v1::Grant::from).collect(),
             tokens: tokens.collect(),
             is_disabled: user.is_disabled,
             has_password: user.password.is_some(),

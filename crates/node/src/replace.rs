@@ -19,10 +19,10 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use crate::base::catalog::Catalog;
-use crate::base::context;
 use crate::base::meta::MetaLog;
 use crate::base::outcome::{after_change, definite};
 use crate::base::view::ClusterView;
+use crate::base::{context, objects};
 
 /// How often a frozen table is checked for prepared transactions.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
@@ -260,6 +260,10 @@ impl Replacer {
                 self.view.table(name)?;
             }
             let previous = previous.or(kept).ok_or_else(missing)?;
+            let state = self.view.known_state()?;
+            if let Some(schema) = state.schema(previous).filter(|_| kept == Some(previous)) {
+                objects::check_fit(&state, name, schema)?;
+            }
             let hold = self.new_hold()?;
             let live = self.view.table(name).ok().filter(|_| kept == Some(previous));
             let guard = self.guard(live.as_deref(), previous, hold, &ROLLBACK)?;

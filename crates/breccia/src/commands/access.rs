@@ -14,6 +14,7 @@ use breccia_command::table_view::TableView;
 use breccia_command::units::{parse_duration, show_instant};
 use breccia_transfer::collection::is_redis;
 use breccia_types::RequestError;
+use breccia_types::sql_name::is_namespace;
 use breccia_types::table::{check_name, live_name};
 use clap::{Args, Subcommand};
 use console::Term;
@@ -236,7 +237,7 @@ async fn warning_about(server: &Server, name: &str) -> Option<String> {
     if name == "*" {
         return Some("warning: this grant has no effect; omit the * to grant all tables".into());
     }
-    if is_redis(name) {
+    if is_redis(name) || is_namespace(name) {
         return None;
     }
     // The name of a service can be longer than that of a table, and can start with an underscore.

@@ -178,8 +178,13 @@ fn offers_are_indexed_and_paged_through_as_the_manual_says() {
 
 #[test]
 fn typed_tables_are_loaded_changed_and_restored_as_the_manual_says() {
-    let pages =
-        ["docs/sql-tour.md", "docs/sql-tables.md", "docs/sql-writes.md", "docs/sql-migrations.md"];
+    let pages = [
+        "docs/sql-tour.md",
+        "docs/sql-tables.md",
+        "docs/sql-writes.md",
+        "docs/sql-migrations.md",
+        "docs/sql-objects.md",
+    ];
     // By default, psql succeeds even if a statement of its script fails.
     let begin = "echo '\\set ON_ERROR_STOP on' > psqlrc; export PSQLRC=$PWD/psqlrc
         trap 'kill $(jobs -pr); wait' EXIT";

@@ -17,6 +17,7 @@ pub mod catalog;
 pub mod ddl;
 pub mod own;
 
+pub mod effects;
 pub mod evaluate;
 pub mod explain;
 pub mod local;

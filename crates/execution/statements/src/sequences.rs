@@ -1,14 +1,19 @@
 //! Draws from, sets and reads the sequences that a transaction sees.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use breccia_node::LockError;
 use breccia_node::typed::Counted;
 use breccia_postgres_dialect::catalog::{Counter, SequenceState};
 use breccia_postgres_values::Result;
 use breccia_types::{Right, Table};
 
 use crate::errors::definite;
-use crate::{Statements, Transaction, error_of};
+use crate::{Statements, Transaction, error_of, error_of_lock};
+
+/// The search for deadlocks does not see the wait for a draft.
+const DRAFT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Statements {
     /// Returns the next values of a sequence.
@@ -21,9 +26,21 @@ impl Statements {
         count: usize,
         transaction: Option<&Transaction>,
     ) -> Result<Vec<i64>> {
-        let table = self.holder(counter, transaction).await?;
         let tables = self.node.typed_tables();
-        tables.next_identities(&table, counter.column, count).await.map_err(definite)
+        loop {
+            let table = self.holder(counter, transaction).await?;
+            let values = tables.next_identities(&table, counter.column, count).await;
+            let is_own = transaction
+                .and_then(Transaction::names)
+                .is_some_and(|it| it.schema(table.id).is_some());
+            if is_own || !tables.is_drafted(table.id) {
+                return values.map_err(definite);
+            }
+            // Another transaction may have read the counter to continue it elsewhere.
+            if !tables.await_settled(table.id, DRAFT_WAIT_MAX).await {
+                return Err(error_of_lock(LockError::Timeout));
+            }
+        }
     }
 
     /// Makes a sequence continue after a state, whatever becomes of the transaction.

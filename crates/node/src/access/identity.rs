@@ -4,6 +4,7 @@
 //! entries have already been authorized. Every check uses the latest cluster state, so a revocation
 //! takes effect on each node as soon as that node has applied it.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,9 +13,10 @@ use breccia_meta::ClusterState;
 use breccia_types::access::{Denial, Keys, PasswordHash, TokenId};
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::{Database, KeyPrefixes};
+use breccia_types::sql_name::is_namespace;
 use breccia_types::strings::StringWrite;
 use breccia_types::table::live_name;
-use breccia_types::{AccessMode, RequestError, Right, ShardId, Table, Timestamp, User};
+use breccia_types::{AccessMode, Grant, RequestError, Right, ShardId, Table, Timestamp, User};
 use bytes::Bytes;
 
 use crate::access::audit::Author;
@@ -131,6 +133,25 @@ impl AccessHandle {
     /// As [`AccessHandle::check_right`], or [`RequestError::KeysNotPermitted`].
     pub fn check_right_on(&self, right: Right, name: &str) -> Result<(), RequestError> {
         self.judge(&[right], Some((name, Keys::ALL)))
+    }
+
+    /// Like [`AccessHandle::check_right_on`], for a service or a function, which is in no schema.
+    ///
+    /// # Errors
+    /// As [`AccessHandle::check_right`].
+    #[doc(hidden)]
+    pub fn check_right_on_code(&self, right: Right, name: &str) -> Result<(), RequestError> {
+        self.check_right_on(right, name)?;
+        match self.signed_in() {
+            Some(user) if !without_namespaces(&user).may(right, name, Keys::ALL) => {
+                Err(RequestError::NotPermitted {
+                    user: user.name,
+                    right,
+                    table: Some(name.to_owned()),
+                })
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn check_keys(
@@ -275,7 +296,13 @@ impl AccessHandle {
     pub(crate) fn sees_key(&self, table: &str, key: &[u8]) -> bool {
         match &self.node.identity {
             Identity::User(_) => {
-                self.signed_in().is_some_and(|user| user.may(Right::Read, table, Keys::One(key)))
+                // Only a table can be in a schema.
+                let is_table = self.node.inner.shared.view.table(table).is_ok();
+                self.may_read(table, Keys::One(key))
+                    && (is_table
+                        || self.signed_in().is_some_and(|user| {
+                            without_namespaces(&user).may(Right::Read, table, Keys::One(key))
+                        }))
             }
             _ => self.check_signed_in().is_ok(),
         }
@@ -299,9 +326,10 @@ impl AccessHandle {
         match &self.node.identity {
             Identity::Internal => true,
             Identity::Anonymous => state.is_some_and(|state| state.access != AccessMode::Required),
-            Identity::User(signed_in) => state
-                .and_then(|state| signed_in.user_in(state, shared.clock.now()))
-                .is_some_and(|user| user.may(right, table, keys)),
+            Identity::User(signed_in) => state.is_some_and(|state| {
+                let user = signed_in.user_in(state, shared.clock.now());
+                user.is_some_and(|user| user_for(state, user, table).may(right, table, keys))
+            }),
         }
     }
 
@@ -353,7 +381,7 @@ impl AccessHandle {
             return Err(RequestError::Unauthenticated { reason });
         };
         let is_missing = |right: &Right| match on {
-            Some((table, keys)) => !user.may(*right, table, keys),
+            Some((table, keys)) => !user_for(state, user, table).may(*right, table, keys),
             None => !user.has(*right),
         };
         let Some(right) = rights.iter().copied().find(is_missing) else { return Ok(()) };
@@ -369,4 +397,24 @@ impl AccessHandle {
             None => RequestError::NotPermitted { user: user.name.clone(), right, table },
         })
     }
+}
+
+/// Returns the user whose grants apply to a table. That of a service is in no schema.
+fn user_for<'u>(state: &ClusterState, user: &'u User, table: &str) -> Cow<'u, User> {
+    let is_of_service =
+        || state.tables.get(table).is_some_and(|it| state.owners.contains_key(&it.id));
+    if user.all_grants().any(is_on_namespace) && is_of_service() {
+        Cow::Owned(without_namespaces(user))
+    } else {
+        Cow::Borrowed(user)
+    }
+}
+
+fn without_namespaces(user: &User) -> User {
+    let grants = user.all_grants().filter(|grant| !is_on_namespace(grant)).cloned().collect();
+    User { grants, ..User::new(user.name.clone()) }
+}
+
+fn is_on_namespace(grant: &Grant) -> bool {
+    grant.on.as_deref().is_some_and(is_namespace)
 }

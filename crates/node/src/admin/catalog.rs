@@ -178,6 +178,10 @@ impl Catalog for NodeCatalog {
                     return Err(IndexError::Owned.into());
                 }
                 RulesChange::CreateIndex { columns, index, .. } => {
+                    let schema = self.node.catalog().schema_of(table.id);
+                    if schema.iter().flat_map(|it| &it.object).any(|it| !it.has_rows()) {
+                        return Err(RequestError::rejected(format!("{name:?} is not a table")));
+                    }
                     check_new_index(&table, columns, index.as_deref())?;
                 }
                 RulesChange::DropIndex { index, .. } if index.len() > INDEX_NAME_BYTES_MAX => {

@@ -10,6 +10,7 @@ pub(crate) mod lease;
 pub(crate) mod member_page;
 pub(crate) mod meta;
 pub(crate) mod names;
+pub(crate) mod objects;
 pub(crate) mod outcome;
 pub(crate) mod reasons;
 mod shared_cursor;

@@ -113,7 +113,7 @@ impl FunctionsHandle {
         new: NewFunction,
     ) -> BoxFuture<'_, Result<Arc<Function>, RequestError>> {
         Box::pin(async move {
-            self.node.access().check_right_on(Right::Manage, &new.name)?;
+            self.node.access().check_right_on_code(Right::Manage, &new.name)?;
             check_function_name(&new.name)?;
             new.limits.check()?;
             if new.module.len() > FUNCTION_MODULE_BYTES_MAX {
@@ -140,7 +140,7 @@ impl FunctionsHandle {
         name: &'a str,
     ) -> BoxFuture<'a, Result<Arc<Function>, RequestError>> {
         Box::pin(async move {
-            self.node.access().check_right_on(Right::Manage, name)?;
+            self.node.access().check_right_on_code(Right::Manage, name)?;
             let write = MetaWrite::RemoveFunction { name: name.to_owned() };
             self.change_function(name, &write).await
         })

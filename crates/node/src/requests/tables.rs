@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_meta::{ClusterState, MetaReply, MetaWrite};
+use breccia_meta::{MetaReply, MetaWrite};
 use breccia_router::{Consistency, LocalShards};
 use breccia_schema::Object;
 use breccia_types::kv::KvWrite;
@@ -305,7 +305,7 @@ impl CatalogHandle {
                 }
                 let state = node.inner.shared.view.known_state()?;
                 if !keeps_grants {
-                    check_unviewed(&state, &name)?;
+                    crate::base::objects::check_unneeded(&state, &name)?;
                 }
                 // At lower levels, every drop keeps the grants.
                 let write = if keeps_grants && state.level >= Level::SAFE_DEFAULTS {
@@ -442,17 +442,6 @@ impl ServicesHandle {
     ) -> BoxFuture<'a, Result<(), RequestError>> {
         self.node.catalog().drop_table_of(Some(service), name, false)
     }
-}
-
-/// Rejects the drop of a table that a view reads.
-fn check_unviewed(state: &ClusterState, table: &str) -> Result<(), RequestError> {
-    let live = state.tables.values().filter_map(|it| state.schema(it.id)?.object.as_ref()?.view());
-    if live.flat_map(|view| &view.references).all(|reference| reference.target != table) {
-        return Ok(());
-    }
-    Err(RequestError::rejected(format!(
-        "a view reads table {table:?}; drop both with DROP TABLE … CASCADE in SQL"
-    )))
 }
 
 /// Rejects a drop unless the request names the service that owns the table, if there is one.

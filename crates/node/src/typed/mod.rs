@@ -13,7 +13,7 @@ use breccia_meta::rules::RulesChange;
 use breccia_meta::rules::typed::TypedChange;
 pub use breccia_meta::rules::typed::migrations::Migration;
 pub use breccia_meta::rules::typed::{Definition, RestoredSchema};
-use breccia_meta::{MetaRefusal, MetaReply, MetaWrite};
+use breccia_meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_schema::{Change, Error, Object, Schema, SqlState, violation};
 use breccia_shard::rules::TableRules;
 use breccia_types::limits::{FEED_RETENTION_MIN, KEPT_FOR_MAX};
@@ -27,10 +27,10 @@ pub use self::copies::PrivateCopy;
 pub use self::identities::Counted;
 pub(crate) use self::identities::Reservations;
 use crate::base::catalog::Catalog;
-use crate::base::context;
 use crate::base::meta::{MetaLog, table_error, unexpected};
 pub use crate::base::names::TableNames;
 use crate::base::outcome::{after_change, definite};
+use crate::base::{context, objects};
 pub use crate::transactions::Verdict;
 
 /// The maximum size of a schema as JSON, when it enters the catalog.
@@ -82,7 +82,8 @@ impl TypedTables {
         exported: RestoredSchema,
     ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
-            let RestoredSchema { schema, counters } = standalone(exported);
+            let state = self.meta.cluster.known_state()?;
+            let RestoredSchema { schema, counters } = standalone(&state, name, exported);
             let definition = Definition { options, schema: schema.clone(), feed: None };
             let table = self.create(name, definition).await?;
             for column in schema.columns.iter().filter(|column| column.identity.is_some()) {
@@ -167,7 +168,7 @@ impl TypedTables {
                 None if live.or(state.schema(staged)).is_none() => return Ok(()),
                 None => {}
             }
-            let restored = restored.map(standalone).map(Box::new);
+            let restored = restored.map(|it| Box::new(standalone(&state, name, it)));
             let restore = TypedChange::Restore { name: name.to_owned(), staged, restored };
             self.switch_all(restore, std::slice::from_ref(&copy.name)).await
         })
@@ -265,11 +266,9 @@ impl TypedTables {
 }
 
 /// Removes what refers to other tables, which an export or the restore of one table does not bring.
-fn standalone(restored: RestoredSchema) -> RestoredSchema {
-    RestoredSchema {
-        schema: Schema { object: None, owner: None, ..restored.schema.unlinked() },
-        ..restored
-    }
+fn standalone(state: &ClusterState, name: &str, restored: RestoredSchema) -> RestoredSchema {
+    let schema = Schema { object: None, owner: None, ..restored.schema.unlinked() };
+    RestoredSchema { schema: objects::fitted(state, name, schema), ..restored }
 }
 
 fn check_schema(options: &TableOptions, schema: &Schema) -> Result<(), RequestError> {

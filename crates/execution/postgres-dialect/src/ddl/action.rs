@@ -7,7 +7,7 @@ use std::time::Duration;
 use breccia_postgres_values::Error;
 use breccia_schema::{ColumnId, Schema};
 use breccia_types::lock::TableMode;
-use breccia_types::{Grant, Partition, TableId, TableOptions, UserChange};
+use breccia_types::{Grant, Partition, Right, TableId, TableOptions, UserChange};
 
 use crate::tree::Expr;
 use crate::{Analyzed, UserTable};
@@ -51,8 +51,11 @@ pub enum Action {
     SetFeed { table: String, retention: Option<Duration> },
     /// Makes an identity column continue with `next`, or else with its start.
     RestartIdentity { table: Arc<UserTable>, column: String, next: Option<i64> },
-    /// Makes the only identity of the new table `to` continue where that of a column is.
-    CarryCounter { table: Arc<UserTable>, column: String, to: String },
+    /// Makes the new sequence `to` continue where the counter of a frozen table is. Without one, this
+    /// returns the values that the leader has reserved, which other options could not use.
+    CarryCounter { table: Arc<UserTable>, column: String, to: Option<String> },
+    /// Checks that no value has been drawn from a frozen sequence.
+    VerifyUnused { table: Arc<UserTable>, column: String },
     /// Drops the tables with these distinct names.
     DropTables(Vec<String>),
     /// Empties the tables with these distinct names, and restarts their identities on request.
@@ -142,6 +145,8 @@ pub enum RoleAction {
     Own { name: String, table: String, former: Option<String> },
     /// Grants a permission on a namespace. The user must have it on the tables that exist.
     Extend { name: String, grant: Grant, tables: Vec<String> },
+    /// Fails unless the user has, or else lacks, a permission on the table of a sequence.
+    Require { name: String, right: Right, table: String, is_held: bool },
     /// Fails if this user, or else any, has been granted something within a namespace.
     Exclude { name: Option<String>, namespace: String },
 }

@@ -118,7 +118,7 @@ impl Planner<'_> {
         let is_namespace = matches!(given.kind, Kind::Schema | Kind::Database);
         let denies_use =
             is_namespace && !given.is_granted && given.names.iter().any(|it| it != "create");
-        for on in self.granted_objects(given)? {
+        for on in self.granted_objects(given, actions)? {
             for name in given.grantees.iter().map(|role| self.role(role)) {
                 let is_everyone = name == EVERYONE;
                 if is_everyone && given.is_granted && !rights.is_empty() {
@@ -145,7 +145,11 @@ impl Planner<'_> {
     }
 
     /// Returns the stored names on which the permissions are.
-    fn granted_objects(&mut self, given: &Privileges) -> Result<Vec<String>> {
+    fn granted_objects(
+        &mut self,
+        given: &Privileges,
+        actions: &mut Vec<RoleAction>,
+    ) -> Result<Vec<String>> {
         let mut objects = Vec::new();
         match &given.reach {
             Reach::Named(names) => {
@@ -156,9 +160,7 @@ impl Planner<'_> {
                     };
                     match found {
                         Found::Sequence(it) if !it.is_standalone() => {
-                            self.notice(format!(
-                                "sequence \"{name}\" has the permissions of its table"
-                            ));
+                            self.require_rights(given, &it.table.name, actions)?;
                         }
                         Found::Index(_) => return found.table().map(|_| objects),
                         found => objects.push(found.stored_name()),
@@ -182,6 +184,23 @@ impl Planner<'_> {
             }
         }
         Ok(objects)
+    }
+
+    /// The counter of a column has the permissions of its table, which must already be as stated.
+    fn require_rights(
+        &self,
+        given: &Privileges,
+        table: &str,
+        actions: &mut Vec<RoleAction>,
+    ) -> Result<()> {
+        let right = rights_of(given)?.last().copied().unwrap_or(Right::Read);
+        for name in given.grantees.iter().map(|role| self.role(role)) {
+            if given.is_granted || name != EVERYONE {
+                let (table, is_held) = (table.to_owned(), given.is_granted);
+                actions.push(RoleAction::Require { name, right, table, is_held });
+            }
+        }
+        Ok(())
     }
 
     /// Returns the sequences in a namespace, or else its tables and views.
@@ -253,6 +272,12 @@ fn rights_of(given: &Privileges) -> Result<BTreeSet<Right>> {
             // A user could not use a new table without the other two.
             (Kind::Schema | Kind::Database, "all" | "create") => {
                 &[Right::Read, Right::Write, Right::Manage]
+            }
+            (Kind::Database, "connect" | "temp" | "temporary") if !given.is_granted => {
+                return Err(Error::unsupported(format_args!("revoking {}", name.to_uppercase()))
+                    .with_hint(
+                        "Revoke the privileges on the tables, or use ALTER ROLE … NOLOGIN.",
+                    ));
             }
             (Kind::Schema, "usage") | (Kind::Database, "connect" | "temp" | "temporary") => &[],
             (Kind::Type | Kind::Domain, "all" | "usage") if given.is_granted => &[],

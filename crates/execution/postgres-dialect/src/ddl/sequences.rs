@@ -90,10 +90,18 @@ impl Planner<'_> {
             self.plan.alter(table, Alteration::Retype { name, ty, modifier: Modifier::NONE });
         }
         if identity != found.identity {
+            self.settle_counter(table, column);
             let name = column.clone();
             self.plan.alter(table, Alteration::SetIdentity { name, identity: Some(identity) });
         }
         self.restart(table, (column, ty, identity), options.restart)
+    }
+
+    /// Prepares a counter for other options.
+    pub(super) fn settle_counter(&mut self, table: &Table, column: &str) {
+        self.plan.freeze(table);
+        let (table, column) = (Arc::clone(table), column.to_owned());
+        self.plan.handovers.push(Action::CarryCounter { table, column, to: None });
     }
 
     pub(super) fn restart(
@@ -137,7 +145,7 @@ impl Planner<'_> {
         self.plan.freeze(table);
         self.plan.create(to.clone(), schema);
         let (table, column) = (Arc::clone(table), name.to_owned());
-        self.plan.handovers.push(Action::CarryCounter { table, column, to });
+        self.plan.handovers.push(Action::CarryCounter { table, column, to: Some(to) });
         Ok(())
     }
 

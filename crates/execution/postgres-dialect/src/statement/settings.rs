@@ -27,9 +27,6 @@ pub(super) fn set(parser: &mut Parser<'_>) -> Result<Command> {
     if !is_local && !matches!(parser.ahead(1), "authorization" | "characteristics" | ".") {
         parser.eat("session");
     }
-    if parser.eat("constraints") {
-        return Err(parser.unsupported("SET CONSTRAINTS"));
-    }
     if parser.eat("transaction snapshot") {
         let identifier = parser.take(TokenKind::String).ok_or_else(|| parser.unexpected())?;
         return Ok(Command::SetSnapshot(identifier.to_owned()));

@@ -135,7 +135,8 @@ fn reject(parser: &mut Parser<'_>, context: &str, phrases: &str) -> Result<()> {
     let Some(phrase) = phrases.split(',').find(|phrase| parser.eat(phrase)) else { return Ok(()) };
     let feature = format!("{context} {phrase}").to_uppercase();
     let error = Error::unsupported(feature.trim()).at(position.0);
-    let alternative = ALTERNATIVES.iter().find(|(part, _)| phrase.contains(part));
+    let alternative =
+        ALTERNATIVES.iter().find(|(part, _)| phrase.contains(part) && phrase != "noinherit");
     Err(alternative.into_iter().fold(error, |error, (_, hint)| error.with_hint(*hint)))
 }
 

@@ -119,7 +119,10 @@ fn a_shared_plan_with_its_literals_equals_the_plan_of_the_text() {
             exprs.iter_mut().for_each(|it| substitute(it, shared.parameters.len(), &values));
             assert_eq!(exprs, roots(&own), "{pattern}");
             if let (Planned::Write(shared), Planned::Write(own)) = (&shared.plan, &own) {
-                let form = |it: &Write| [it.is_by_key(), it.is_light, it.fixed_key.is_some()];
+                let [shared, own] = [shared, own].map(|it| it.last_write().unwrap());
+                let form = |it: &crate::write::TableWrite| {
+                    [it.is_by_key(), it.is_light, it.fixed_key.is_some()]
+                };
                 assert_eq!(form(shared), form(own), "{pattern}");
                 assert!(shared.is_by_key() && shared.fixed_key.is_some(), "{pattern}");
             }

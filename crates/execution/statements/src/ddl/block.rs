@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use breccia_node::typed::{BlockTables, CopyPurpose, Definition, TableNames};
+use breccia_node::typed::{BlockTables, CopyPurpose, Counted, Definition, TableNames};
 use breccia_postgres_dialect::ddl::{Action, IndexName, NewTable, Step, Verification};
 use breccia_postgres_dialect::{Analyzed, UserTable};
 use breccia_postgres_values::{Error, SqlState};
-use breccia_schema::Schema;
+use breccia_schema::{Column, Schema};
 use breccia_types::{Right, Table, TableId};
 use futures::TryStreamExt;
 
@@ -97,6 +97,14 @@ impl Block<'_> {
     async fn admit(&self, step: &Step) -> Result<()> {
         if let Action::Alter(change) = &step.action {
             self.admit_referrers(change).await?;
+            // Entailing a change gives no right to test or to destroy values.
+            let lost = |old: &Column| change.schema.position_of(old.id).is_none();
+            let loses_column = change.table.schema.iter().flat_map(|it| &it.columns).any(lost);
+            if step.is_entailed && (loses_column || change.schema.change.is_some()) {
+                for right in [Right::Manage, Right::Read] {
+                    self.statements.node.access().check_right_on(right, &change.table.name)?;
+                }
+            }
         }
         let created =
             if let Action::CreateTable(it) = &step.action { Some(&*it.name) } else { None };
@@ -139,7 +147,12 @@ impl Block<'_> {
                 self.store(&copy, schema.columns.len(), query).await?;
             }
             Action::CarryCounter { table, column, to } => {
-                self.carry_counter(view, &table, &column, &to).await?;
+                self.carry_counter(view, &table, &column, to.as_deref()).await?;
+            }
+            Action::VerifyUnused { table, column } => {
+                if self.counted(&table, &column).await?.1.is_called {
+                    return Err(Failure::Outdated);
+                }
             }
             Action::DropTables(names) => {
                 for name in &names {
@@ -218,17 +231,32 @@ impl Block<'_> {
         Ok(())
     }
 
+    async fn counted(&self, described: &UserTable, column: &str) -> Result<(Arc<Table>, Counted)> {
+        let node = &self.statements.node;
+        let table = node.table(&described.name).await?;
+        // The draft of a shared table is already installed, to freeze it.
+        if self.transaction.is_private(table.id) {
+            self.transaction.install_draft(table.id).await?;
+        }
+        let counted = node.typed_tables().counted(&table, column).await?;
+        Ok((table, counted))
+    }
+
     async fn carry_counter(
         &self,
         view: &TableNames,
         from: &UserTable,
         column: &str,
-        to: &str,
+        to: Option<&str>,
     ) -> Result<()> {
         let node = &self.statements.node;
-        self.transaction.install_draft(TableId::new(from.id)).await?;
-        let table = node.table(&from.name).await?;
-        let counted = node.typed_tables().counted(&table, column).await?;
+        let (table, counted) = self.counted(from, column).await?;
+        let Some(to) = to else {
+            if counted.is_called {
+                node.typed_tables().set_identity(&table, column, counted.last_value).await?;
+            }
+            return Ok(());
+        };
         let node = node.catalog().with_names(Arc::new(view.clone()));
         let (table, tables) = (node.table(to).await?, node.typed_tables());
         let schema = node.catalog().schema_of(table.id).ok_or(Failure::Outdated)?;

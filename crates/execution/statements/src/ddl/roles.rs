@@ -53,7 +53,9 @@ impl Block<'_> {
                 (&[Right::Manage, grant.right], grant.on.as_ref())
             }
             RoleAction::Own { table, .. } => (&TABLE_RIGHTS, Some(table)),
-            RoleAction::Exclude { namespace, .. } => (&[Right::Manage], Some(namespace)),
+            RoleAction::Exclude { namespace: on, .. } | RoleAction::Require { table: on, .. } => {
+                (&[Right::Manage], Some(on))
+            }
             RoleAction::SetPassword(name, _)
                 if is_own(name) && own.iter().any(|it| it.password.is_some()) =>
             {
@@ -101,6 +103,14 @@ impl Block<'_> {
                 })
             }
             RoleAction::Own { name, table, former } => users.transfer(&table, former, &name),
+            RoleAction::Require { name, right, table, is_held } => {
+                if users.get(&name)?.may(right, &table, Keys::ALL) == is_held {
+                    return Ok(());
+                }
+                let table = SqlName::of(&table).name;
+                let message = format!("the sequence has the privileges of table \"{table}\"");
+                Err(invalid_grant(message, "Grant or revoke them on that table."))
+            }
             RoleAction::Extend { name, grant, tables } => users.extend(&name, grant, &tables),
             RoleAction::Exclude { name, namespace } => {
                 users.check_excluded(name.as_deref(), &namespace)

@@ -45,6 +45,8 @@ impl Link {
         request: Request<'_>,
     ) -> Result<Option<Self>> {
         let catalog = request.host.scope().catalog;
+        // The user may have no permission on the other table.
+        let node = &node.asked_by(breccia_node::Identity::Internal);
         let child = Side::find(node, id, referencing, catalog.referrers_of(id)).await?;
         let parent = Side::find(node, id, referenced, catalog.referenced_by(id)).await?;
         let key =

@@ -43,7 +43,8 @@ impl Renaming {
     }
 
     async fn prepare(&self) -> u64 {
-        let migration = self.tables.migration(&self.names).await.unwrap().unwrap();
+        let entailed = std::collections::BTreeSet::new();
+        let migration = self.tables.migration(&self.names, &entailed).await.unwrap().unwrap();
         let preparing = self.tables.prepare(migration, self.locks.migrator(0), BTreeSet::new());
         preparing.await.unwrap().unwrap()
     }

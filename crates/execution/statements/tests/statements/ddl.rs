@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use breccia_node::IndexState;
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
-use breccia_postgres_dialect::syntax::tokenize;
 use breccia_types::{Column, ColumnType, RequestId, TableOptions};
 
 use crate::cluster::{Client, node};
@@ -161,7 +160,7 @@ async fn a_statement_that_loses_a_race_must_be_analyzed_again() {
     ] {
         let earlier = client.host().await;
         script(&client, sql).await;
-        let syntax = DdlSyntax::from_tokens(&tokenize(sql).unwrap()).unwrap();
+        let syntax = DdlSyntax::parse(sql).unwrap();
         let defined = client.statements.define(&syntax, &[], client.request(&earlier, sql)).await;
         assert_eq!(defined, Ok(Defined::Outdated), "{sql}");
     }

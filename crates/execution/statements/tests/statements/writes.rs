@@ -198,7 +198,7 @@ async fn a_write_of_a_fixed_key_needs_no_second_phase_for_its_request_id() {
         "delete from t where id = pg_backend_pid()",
         "delete from t where _key = $1::date::text",
     ] {
-        assert!(host.analyze(sql).unwrap().fixed_key.is_none(), "{sql}");
+        assert!(host.analyze(sql).unwrap().last_write().unwrap().fixed_key.is_none(), "{sql}");
     }
 }
 

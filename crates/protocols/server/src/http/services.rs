@@ -44,7 +44,7 @@ pub(crate) fn router(app: &App) -> Router {
 /// As [`breccia_node::Node::check_right`].
 pub(crate) fn check(app: &App, (service, method): (&str, &str)) -> Result<(), RequestError> {
     let reads = app.services.shape((service, method)).reads;
-    app.node.access().check_right_on(if reads { Right::Read } else { Right::Write }, service)
+    app.node.access().check_right_on_code(if reads { Right::Read } else { Right::Write }, service)
 }
 
 /// Ends a stream of responses with an error once the caller may no longer call its method.

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_schema::{Alteration, ColumnDefault, Commented, Identity, IdentityKind};
+use breccia_types::access::Keys;
 use breccia_types::sql_name::SqlName;
 
 use super::Draft;
 use crate::catalog::{Counter, Relation};
+use crate::ddl::Action;
 use crate::ddl::names::{duplicate_relation, object_name, sequence_of, unused_name};
 use crate::ddl::renames::sequence_name;
 use crate::ddl::sequences::{configured, next_value};
@@ -26,6 +28,9 @@ impl Draft<'_, '_> {
                 let new = configured(Some(old), kind.unwrap_or(old.kind), ty, options)?;
                 if let Some(table) = self.existing {
                     self.planner.restart(table, (column, ty, new), options.restart)?;
+                    if (new.start, new.steps) != (old.start, old.steps) {
+                        self.planner.settle_counter(table, column);
+                    }
                 }
                 if new == old { Ok(()) } else { self.set_identity(column, Some(new)) }
             }
@@ -115,15 +120,22 @@ impl Draft<'_, '_> {
         let Some(Relation::Sequence(sequence)) = scope.catalog.stored_relation(&object.name) else {
             return Ok(false);
         };
-        let counted = scope
-            .session
-            .sequence_state(Counter { table: &object.name, column: &sequence.column })?;
-        if sequence.ty != column.ty
-            || counted.is_called
-            || counted.last_value != sequence.identity.start
-        {
+        // A sequence that cannot be read simply stays, and works as any other default does.
+        let counter = Counter { table: &object.name, column: &sequence.column };
+        let state = scope.session.sequence_state(counter);
+        let is_unused =
+            state.is_ok_and(|it| !it.is_called && it.last_value == sequence.identity.start);
+        // A serial column's sequence has the permissions of its table.
+        let loses_rights = scope.session.users().iter().any(|user| {
+            let mut own = user.grants.iter().filter(|it| it.on.as_ref() == Some(&object.name));
+            own.any(|grant| !user.may(grant.right, self.stored, Keys::ALL))
+        });
+        if sequence.ty != column.ty || !is_unused || loses_rights {
             return Ok(false);
         }
+        self.planner.plan.freeze(&object);
+        let (table, counter) = (Arc::clone(&object), sequence.column.clone());
+        self.planner.plan.check(Action::VerifyUnused { table, column: counter });
         self.column_mut(name)?.default = None;
         self.alterations.push(Alteration::SetDefault { name: name.to_owned(), default: None });
         self.set_identity(name, Some(sequence.identity))?;

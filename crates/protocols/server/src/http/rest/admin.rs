@@ -30,7 +30,9 @@ pub(super) async fn shards(app: App) -> Result<Json<v1::ShardsResponse>, Problem
 /// the Rust client lists nodes and shards whenever it connects.
 fn check_any_permission(app: &App) -> Result<(), RequestError> {
     match app.node.access().signed_in() {
-        Some(user) if user.grants.is_empty() => app.node.access().check_right(Right::Observe),
+        Some(user) if user.all_grants().next().is_none() => {
+            app.node.access().check_right(Right::Observe)
+        }
         _ => Ok(()),
     }
 }

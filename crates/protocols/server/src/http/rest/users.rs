@@ -49,7 +49,7 @@ pub(super) async fn session(app: App) -> Json<SessionBody> {
     Json(SessionBody {
         access: app.node.access().access_mode().to_string(),
         grants: user.as_ref().map(grants).unwrap_or_default(),
-        permissions: user.iter().flat_map(|user| &user.grants).map(PermissionBody::from).collect(),
+        permissions: user.iter().flat_map(User::all_grants).map(PermissionBody::from).collect(),
         user: user.map(|user| user.name),
     })
 }
@@ -137,5 +137,5 @@ pub(super) async fn audit(
 }
 
 fn grants(user: &User) -> Vec<String> {
-    user.grants.iter().map(ToString::to_string).collect()
+    user.all_grants().map(ToString::to_string).collect()
 }

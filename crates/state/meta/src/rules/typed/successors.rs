@@ -20,6 +20,8 @@ struct NamedCounter {
     /// `None` if the column was dropped.
     name: Option<String>,
     last: i64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_descending: bool,
 }
 
 /// The counters of the dropped tables whose names have the same hash.
@@ -38,11 +40,15 @@ impl FormerCounters {
                 name == table && it.column == counter.column && it.name == counter.name
             });
             match same {
+                Some((_, kept)) if counter.is_descending => {
+                    *kept = NamedCounter { last: kept.last.min(counter.last), ..counter };
+                }
                 Some((_, kept)) => kept.last = kept.last.max(counter.last),
                 None => self.highest.push((table.to_owned(), counter)),
             }
         }
-        self.highest.sort_by_key(|(_, counter)| Reverse(counter.last));
+        // `others_max` cannot stand for a descending counter.
+        self.highest.sort_by_key(|(_, counter)| Reverse((counter.is_descending, counter.last)));
         let left_out = self.highest.get(NAMED_MAX).map(|(_, counter)| counter.last);
         self.others_max = self.others_max.max(left_out);
         self.highest.truncate(NAMED_MAX);
@@ -59,7 +65,8 @@ impl RulesRecord {
         let counters = records.counters(self.typed.family(table))?.into_iter();
         let named = counters.map(|Counter { column, last }| {
             let found = rule.schema.columns.iter().find(|it| it.id.0 == column);
-            NamedCounter { column, name: found.map(|it| it.name.clone()), last }
+            let is_descending = found.is_some_and(is_descending);
+            NamedCounter { column, name: found.map(|it| it.name.clone()), last, is_descending }
         });
         Ok(named.collect())
     }
@@ -109,10 +116,17 @@ impl Changing<'_, '_, '_> {
             let own = counters
                 .iter()
                 .filter(|it| it.column == column.id.0 || it.name.as_ref() == Some(&column.name));
-            if let Some(last) = own.map(|counter| counter.last).chain(former.others_max).max() {
+            let own = own.map(|counter| counter.last);
+            let latest =
+                if is_descending(column) { own.min() } else { own.chain(former.others_max).max() };
+            if let Some(last) = latest {
                 self.count(copy, column.id.0, CounterChange::Raise(last))?;
             }
         }
         Ok(())
     }
+}
+
+fn is_descending(column: &breccia_schema::Column) -> bool {
+    column.identity.is_some_and(|identity| identity.steps.increment < 0)
 }
