@@ -77,3 +77,22 @@ fn an_import_rejects_a_check_that_would_add_actions_to_its_statement() {
     let outcome = node.run_with(&["import", "copy", "-"], altered.as_bytes());
     assert!(outcome.code != 0 && outcome.err.contains("not one expression"), "{outcome:?}");
 }
+
+#[test]
+fn a_restored_table_gets_the_present_types_and_needed_tables_are_not_dropped() {
+    let (_folder, node) = start();
+    let schema = "create type kept as enum ('a'); create type lost as enum ('x'); create sequence s;
+        create table t (id serial primary key, k kept, l lost default 'x', n int default nextval('s'));
+        insert into t (k) values ('a')";
+    assert_eq!(attempt(&node, schema), "");
+    run(&node, "backup now").ok();
+    let changes = "alter type kept add value 'b'; drop type lost cascade; drop sequence s cascade";
+    assert_eq!(attempt(&node, changes), "");
+    run(&node, "backup restore t --as restored").ok();
+    assert_eq!(attempt(&node, "insert into restored (k, l) values ('b'::kept, 'any')"), "");
+    assert_eq!(attempt(&node, "insert into restored default values"), "");
+
+    assert_eq!(attempt(&node, "create table other (id int default nextval('t_id_seq'))"), "");
+    let outcome = run(&node, "table drop t");
+    assert!(outcome.code != 0 && outcome.err.contains("depends on"), "{outcome:?}");
+}

@@ -101,3 +101,36 @@ async fn only_writers_in_writable_transactions_change_a_sequence() {
     assert!(query.text().contains("read-only"), "{}", query.text());
     assert_eq!(served.connect().await.run("select nextval('s')").await, "1");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sequence_continues_without_a_gap_under_other_options_or_another_owner() {
+    let served = Served::start().await;
+    let steps = [
+        ("create sequence s; select nextval('s')", "1"),
+        ("alter sequence s maxvalue 100", ""),
+        ("select nextval('s')", "2"),
+        ("alter sequence s increment 2", ""),
+        ("select nextval('s')", "4"),
+        ("create table t (id serial); insert into t default values", ""),
+        ("alter sequence t_id_seq owned by none", ""),
+        ("insert into t default values returning id", "2"),
+        ("drop table t; select nextval('t_id_seq')", "3"),
+    ];
+    served.connect().await.check(&steps).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_value_is_repeated_while_a_sequence_changes_hands() {
+    let served = Served::start().await;
+    let (mut first, mut second) = (served.connect().await, served.connect().await);
+    first.check(&[("create table t (id serial); select nextval('t_id_seq')", "1")]).await;
+    first.check(&[("begin; alter sequence t_id_seq owned by none", "")]).await;
+    let steps = [
+        ("set statement_timeout = '300ms'", ""),
+        ("select nextval('t_id_seq')", "57014"),
+        ("reset statement_timeout", ""),
+    ];
+    second.check(&steps).await;
+    first.check(&[("commit", "")]).await;
+    second.check(&[("select nextval('t_id_seq')", "2")]).await;
+}
