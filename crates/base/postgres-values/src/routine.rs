@@ -196,6 +196,7 @@ pub struct Context {
     /// The setting `extra_float_digits`. Above 0, floats are written without loss.
     pub extra_float_digits: i8,
     /// The setting `IntervalStyle`.
+    #[serde(default, skip_serializing_if = "IntervalStyle::is_default")]
     pub interval_style: IntervalStyle,
 }
 
@@ -207,6 +208,12 @@ pub enum IntervalStyle {
     Postgres,
     /// `P1Y2MT3H`.
     Iso8601,
+}
+
+impl IntervalStyle {
+    fn is_default(style: &Self) -> bool {
+        *style == Self::Postgres
+    }
 }
 
 impl Default for Context {

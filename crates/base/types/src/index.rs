@@ -213,7 +213,7 @@ mod tests {
             ("a", Some(""), Some(IndexError::Name)),
             ("a", Some("two\nlines"), Some(IndexError::Name)),
             ("", None, Some(IndexError::ColumnCount)),
-            ("a b c d e", None, Some(IndexError::ColumnCount)),
+            ("a b c d e f g h i j k l m n o p q", None, Some(IndexError::ColumnCount)),
             ("a a", None, Some(IndexError::Repeated { column: "a".into() })),
             ("a b", None, Some(IndexError::Undeclared { column: "b".into() })),
             ("a j", None, Some(IndexError::Json { column: "j".into() })),

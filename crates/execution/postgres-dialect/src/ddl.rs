@@ -174,6 +174,7 @@ pub fn parameters(
 pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_>) -> Result<Ddl> {
     let mut planner = Planner { scope: *scope, notices: Vec::new(), plan: Plan::default() };
     planner.statement(&syntax.0, parameters)?;
+    planner.record_creator();
     Ok(Ddl { steps: planner.plan.into_steps()?, notices: planner.notices })
 }
 

@@ -107,7 +107,8 @@ impl Block {
 
     /// Returns the command that reserves the next block.
     pub(crate) fn reservation(&mut self, draw: &Draw) -> MetaWrite {
-        let is_busy = self.reserved_at.is_some_and(|at| at.elapsed() < BLOCK_LIFE_MIN);
+        let is_busy =
+            self.serves(draw) && self.reserved_at.is_some_and(|at| at.elapsed() < BLOCK_LIFE_MIN);
         let wanted = if is_busy { self.size * 2 } else { BLOCK_VALUES };
         let steps = draw.identity.steps;
         let share = steps.remaining(draw.ty, steps.first(draw.ty)) / BLOCKS_MIN;

@@ -104,7 +104,7 @@ async fn an_index_needs_manage_a_free_name_and_room_in_its_table() {
     for (number, name, cause) in [
         (0, Some("second"), "already exists"),
         (TABLE_INDEXES_MAX, Some("first"), "already exists"),
-        (TABLE_INDEXES_MAX, None, "at most 8 indexes"),
+        (TABLE_INDEXES_MAX, None, "at most 64 indexes"),
         (99, None, "not declared"),
     ] {
         let error = create(number, name).await.expect_err("is rejected");

@@ -53,13 +53,13 @@ async fn create(node: &Node, name: &str) -> Arc<Table> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn identities_are_unique_across_nodes_until_they_restart_or_run_out() {
+async fn identities_ascend_across_nodes_until_they_restart_or_run_out() {
     let cluster = Cluster::start(2).await;
     let [one, two] = &cluster.nodes[..] else { panic!("two nodes") };
     let table = create(one, "t").await;
-    assert_eq!([next_id(one, "t").await, next_id(two, "t").await], [1, 1_001]);
+    assert_eq!([next_id(one, "t").await, next_id(two, "t").await], [1, 2]);
     one.typed_tables().raise_identity(&table, "id", 1_500).await.expect("raises");
-    assert_eq!(next_id(two, "t").await, 2_001);
+    assert_eq!(next_id(two, "t").await, 1_501);
     let last = i64::from(i32::MAX);
     one.typed_tables().restart_identity(&table, "id", Some(last)).await.expect("restarts");
     assert_eq!(next_id(two, "t").await, last);

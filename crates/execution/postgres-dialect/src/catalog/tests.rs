@@ -121,7 +121,9 @@ fn every_column_can_be_selected_and_holds_values_of_its_type() {
                     Value::Null => column.is_nullable,
                     Value::Object(_) => column.ty.is_object(),
                     _ => {
-                        binary::write(value, column.ty, context, &mut Vec::new()).unwrap();
+                        // As in PostgreSQL, `aclitem` has no binary form.
+                        let sent = binary::write(value, column.ty, context, &mut Vec::new());
+                        assert_eq!(sent.is_ok(), column.ty.name() != "_aclitem", "{}", column.name);
                         let written = text::to_string(value, column.ty, context).unwrap();
                         text::parse(&written, column.ty, context).as_ref() == Ok(value)
                     }

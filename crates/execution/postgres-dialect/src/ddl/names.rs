@@ -107,7 +107,9 @@ impl<'a> Planner<'a> {
                 return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
             }
         };
-        self.scope.catalog.check_unambiguous(&found.stored_name())?;
+        self.scope
+            .catalog
+            .check_unambiguous(&SqlName::of(&found.stored_name()).sibling(&name.last))?;
         Ok(found)
     }
 

@@ -213,6 +213,16 @@ impl Planner<'_> {
         all.filter(|it| is_wanted(kind_of(it))).map(|it| it.name.clone()).collect()
     }
 
+    /// Makes a user who has signed in the owner of the new objects.
+    pub(super) fn record_creator(&mut self) {
+        let user = self.scope.session.user();
+        if !self.plan.created.is_empty() && self.is_user(user) {
+            for table in &mut self.plan.created {
+                table.schema.owner.get_or_insert_with(|| user.to_owned());
+            }
+        }
+    }
+
     fn is_user(&self, name: &str) -> bool {
         self.scope.session.users().iter().any(|user| user.name == name)
     }

@@ -373,7 +373,7 @@ async fn tables_and_columns_can_be_listed() {
     let query = "select table_name from information_schema.tables where table_schema = 'public' \
                  order by 1";
     let names = rows(&sql(&node), query).await;
-    assert_eq!(names, [json!({ "table_name": "flights" }), json!({ "table_name": "redis" })]);
+    assert_eq!(names, [json!({ "table_name": "flights" })]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -22,7 +22,7 @@ impl Session for NoSession {
     }
 
     fn database(&self) -> &str {
-        ""
+        "breccia"
     }
 
     fn process_id(&self) -> i32 {

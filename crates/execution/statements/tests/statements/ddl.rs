@@ -103,12 +103,13 @@ async fn a_restart_moves_an_identity_past_explicit_values() {
         alter table t alter x restart => error 42703
         alter table t alter g restart with 0 => error 22023
         alter table t alter g restart with 40000 => error 22023
-        alter table t alter g restart with 9, add n int => error 0A000
-        alter sequence t_id_seq restart with 9 cycle => error 0A000
         alter sequence t restart => error 42809
         alter sequence x restart => error 42P01
         alter sequence if exists x restart
-        insert into t default values returning * => 4|1; INSERT 0 1";
+        insert into t default values returning * => 4|1; INSERT 0 1
+        alter table t alter g restart with 9, add n int
+        alter sequence t_id_seq restart with 8 cycle
+        insert into t default values returning id, g => 8|9; INSERT 0 1";
     script(&Client::new(&node().await), lines).await;
 }
 

@@ -157,6 +157,6 @@ mod tests {
     fn no_overload_joins_the_list_unnoticed() {
         let overloads: usize = LIST.keys().map(|name| routines::named(name).len()).sum();
         let advice = "older replicas lack a new overload, so exclude it in `is_permitted`";
-        assert_eq!(overloads, 416, "{advice}");
+        assert_eq!(overloads, 421, "{advice}");
     }
 }

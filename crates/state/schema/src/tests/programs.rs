@@ -47,7 +47,8 @@ fn functions_and_casts_give_the_results_of_the_fixture() {
 
 #[test]
 fn nothing_that_can_differ_between_replicas_is_on_the_list() {
-    assert_eq!(Function::named("lower", &[Type::TEXT]), None);
+    assert!(Function::named("lower", &[Type::TEXT]).is_some_and(|it| it.is_for_definitions()));
+    assert_eq!(Function::named("initcap", &[Type::TEXT]), None);
     assert_eq!(Function::named("substring", &[Type::TEXT; 2]), None);
     assert_eq!(Function::named("+", &[Type::TIMESTAMPTZ, Type::INTERVAL]), None);
     assert_eq!(Function::named("||", &[Type::TEXT, Type::TIMESTAMPTZ]), None);

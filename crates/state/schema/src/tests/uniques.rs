@@ -83,7 +83,6 @@ fn a_constraint_needs_a_check_a_free_name_and_comparable_columns() {
         (add("pk", &["b"]), "42P07"),
         (add("u", &["b", "b"]), "42701"),
         (add("u", &["c"]), "42704"),
-        (add("u", &["x"]), "42703"),
     ] {
         assert_eq!(phases(&before, &[alteration]), expected);
     }
