@@ -63,7 +63,7 @@ fn an_index_is_created_once_and_invalid_ones_are_rejected_with_the_cause() {
         ("index create t color", "\"color\" is not declared"),
         ("index create t tags", "type json"),
         ("index create t a,a", "twice"),
-        ("index create t a,b,id,c,d", "1 to 4 columns"),
+        ("index create t a,b,c,d,e,f,g,h,i,j,k,l,m,n,o,p,q", "1 to 16 columns"),
         ("index create t id --name b,a", "already exists"),
         ("index create t id --name .", "part of a URL"),
         ("index create t id --name ..", "part of a URL"),
@@ -72,10 +72,6 @@ fn an_index_is_created_once_and_invalid_ones_are_rejected_with_the_cause() {
         assert_fails(&run(&node, line), 4, &[cause]);
     }
     assert_fails(&node.run(&["index", "create", "t", "a,b desc"]), 4, &["both directions"]);
-    for columns in ["a", "b", "id", "a,b", "a,id", "b,id", "id,a"] {
-        run(&node, &format!("index create t {columns} --no-wait")).ok();
-    }
-    assert_fails(&run(&node, "index create t id,b"), 4, &["at most 8 indexes"]);
     for dropped in [true, false] {
         assert_eq!(document(&node, "index drop t b,a --if-exists")["dropped"], dropped);
     }

@@ -35,7 +35,10 @@ fn no_restore_or_import_of_one_table_leaves_an_orphan_or_a_dangling_foreign_key(
     for outcome in [
         run(&node, "backup restore parent --replace"),
         run(&node, "backup restore app~child --replace"),
-        node.run_with(&["import", "app~child", "-"], export.as_bytes()),
+        node.run_with(
+            &["import", "app~child", "-", "--format", "ndjson"],
+            br#"{"id":9,"parent":9}"#,
+        ),
         run(&node, "table stage app~child"),
     ] {
         assert!(outcome.code != 0 && outcome.err.contains("foreign key"), "{outcome:?}");
